@@ -82,11 +82,7 @@ pub fn write_overrides(
             target: entry.target.to_string(),
             addresses: entry.addresses.clone(),
             covered_addresses: entry.coverage.addresses.clone(),
-            current_targets: entry
-                .coverage
-                .names
-                .as_ref()
-                .map(|names| names.iter().map(ToString::to_string).collect()),
+            current_targets: entry.coverage.format_names(),
             verdict: match entry.kind {
                 OverrideKind::Drain => StoredOverrideKind::Drain,
                 OverrideKind::Down => StoredOverrideKind::Down,
@@ -147,14 +143,10 @@ fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<Overr
         Some(_) => Duration::ZERO,
     };
 
-    // If a name is invalid, the addresses still identify the nodes.
-    let names = row
-        .current_targets
-        .and_then(|names| names.iter().map(|name| NodeSelector::parse(name).ok()).collect());
     let entry = RuntimeOverride {
         target: NodeSelector::parse(&row.target)?,
         addresses: row.addresses,
-        coverage: Coverage { addresses: row.covered_addresses, names },
+        coverage: Coverage::parse(row.covered_addresses, row.current_targets.as_deref()),
         kind: match row.verdict {
             StoredOverrideKind::Drain => OverrideKind::Drain,
             StoredOverrideKind::Down => OverrideKind::Down,

@@ -123,11 +123,7 @@ impl Publisher {
             target: entry.target.to_string(),
             addresses: entry.addresses.clone(),
             covered_addresses: entry.coverage.addresses.clone(),
-            current_targets: entry
-                .coverage
-                .names
-                .as_ref()
-                .map(|names| names.iter().map(ToString::to_string).collect()),
+            current_targets: entry.coverage.format_names(),
             kind: entry.kind.keyword().into(),
             who: Arc::clone(&entry.operator),
             why: Arc::clone(&entry.reason),
@@ -237,12 +233,10 @@ impl Publisher {
 impl LiveOverride {
     /// The override takes effect at `now`. Returns `None` if its selector or kind is invalid.
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {
-        let names = self.current_targets.as_ref();
-        let names = names.and_then(|names| names.iter().map(|name| NodeSelector::parse(name).ok()).collect());
         Some(RuntimeOverride {
             target: NodeSelector::parse(&self.target).ok()?,
             addresses: self.addresses.clone(),
-            coverage: Coverage { addresses: self.covered_addresses.clone(), names },
+            coverage: Coverage::parse(self.covered_addresses.clone(), self.current_targets.as_deref()),
             kind: OverrideKind::parse(&self.kind)?,
             reason: Arc::clone(&self.why),
             operator: Arc::clone(&self.who),

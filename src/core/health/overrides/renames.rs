@@ -30,6 +30,18 @@ impl Coverage {
     pub fn from_addresses(addresses: BTreeSet<IpAddr>) -> Coverage {
         Coverage { addresses, names: None }
     }
+
+    /// The inverse of [`Coverage::format_names`]. If a name is invalid, all are dropped, because the addresses still
+    /// identify the nodes.
+    pub fn parse(addresses: BTreeSet<IpAddr>, names: Option<&[String]>) -> Coverage {
+        let names = names.and_then(|names| names.iter().map(|name| NodeSelector::parse(name).ok()).collect());
+        Coverage { addresses, names }
+    }
+
+    pub fn format_names(&self) -> Option<Vec<String>> {
+        let names = self.names.as_ref()?;
+        Some(names.iter().map(ToString::to_string).collect())
+    }
 }
 
 struct InventoryEdit<'i> {
