@@ -35,7 +35,7 @@ use crate::text::geo_codes::{parse_country_lenient, unknown_subdivision_message}
 use crate::text::networks::{is_longer_than_client_subnet, long_prefix_warning};
 use crate::text::wording::{closest_match, format_value};
 use steerdns_core::base::text::join_truncated;
-use steerdns_core::steering::rules::{PathTrouble, RttRow, RttSource, RttTableDate};
+use steerdns_core::steering::rules::{LearnedTableMetadata, PathTrouble, RttRow, RttSource};
 use steerdns_core::topology::cluster::ClusterId;
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Country, GeoPoint, Prefix, Subdivision};
@@ -64,14 +64,14 @@ const EMPTY_COMMENT: &str = "# intentionally empty";
 /// How many unknown clusters the note on a learned table names.
 const NAMED_CLUSTERS_MAX: usize = 5;
 /// How many lines are searched for these comments.
-const DATE_SEARCH_LINES: usize = 10;
+const COMMENT_SEARCH_LINES: usize = 10;
 
 /// A table of round-trip times.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ParsedRttTable {
     pub rows: Vec<RttRow>,
-    /// The date of the newest measurement, if the table states it.
-    pub date: Option<Arc<RttTableDate>>,
+    /// `None` unless `steerdns learn` generated the table.
+    pub learned: Option<Arc<LearnedTableMetadata>>,
 }
 
 /// `name` identifies the table in alerts, and `clusters` maps cluster names to IDs.
@@ -80,8 +80,9 @@ pub(crate) fn parse_rtt_table(
     name: &str,
     clusters: &BTreeMap<&str, ClusterId>,
 ) -> (ParsedRttTable, Vec<Diagnostic>) {
-    let date = parse_date(&source.text, name, clusters);
-    let unknown_clusters = if date.is_some() { UnknownClusters::Retired } else { UnknownClusters::Invalid };
+    let learned = parse_learned_metadata(&source.text, name, clusters);
+    let unknown_clusters =
+        if learned.is_some() { UnknownClusters::Retired } else { UnknownClusters::Invalid };
     let (mut rows, mut diagnostics) = parse_rows(source, clusters, unknown_clusters);
     if rows.is_empty() && unknown_clusters == UnknownClusters::Retired {
         // A table without any known cluster belongs to another configuration.
@@ -90,7 +91,7 @@ pub(crate) fn parse_rtt_table(
     if rows.is_empty() && !has_errors(&diagnostics) && find_comment(&source.text, EMPTY_COMMENT).is_some() {
         diagnostics.clear();
     }
-    (ParsedRttTable { rows, date: date.map(Arc::new) }, diagnostics)
+    (ParsedRttTable { rows, learned: learned.map(Arc::new) }, diagnostics)
 }
 
 /// What the rows of unknown clusters mean.
@@ -102,7 +103,11 @@ enum UnknownClusters {
     Retired,
 }
 
-fn parse_date(text: &str, name: &str, clusters: &BTreeMap<&str, ClusterId>) -> Option<RttTableDate> {
+fn parse_learned_metadata(
+    text: &str,
+    name: &str,
+    clusters: &BTreeMap<&str, ClusterId>,
+) -> Option<LearnedTableMetadata> {
     let measured_until = parse_unix_time(find_comment(text, DATE_COMMENT_PREFIX)?)?;
 
     let mut stale_clusters = Vec::new();
@@ -111,12 +116,12 @@ fn parse_date(text: &str, name: &str, clusters: &BTreeMap<&str, ClusterId>) -> O
             stale_clusters.extend(clusters.get(key).copied().zip(parse_unix_time(time)));
         }
     }
-    Some(RttTableDate { file: name.into(), measured_until, stale_clusters })
+    Some(LearnedTableMetadata { file: name.into(), measured_until, stale_clusters })
 }
 
 /// Returns the rest of the line after `prefix`.
 fn find_comment<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
-    let mut lines = text.lines().take(DATE_SEARCH_LINES);
+    let mut lines = text.lines().take(COMMENT_SEARCH_LINES);
     lines.find_map(|line| line.trim_start_matches(['\u{feff}', '"']).strip_prefix(prefix))
 }
 
@@ -232,7 +237,7 @@ fn parse_rows(
     (rows, diagnostics)
 }
 
-/// Returns the comments that precede a learned table. The arguments are as in [`RttTableDate`], with the clusters' keys.
+/// Returns the comments that precede a learned table. The arguments are as in [`LearnedTableMetadata`], with the clusters' keys.
 pub fn format_date_comments(measured_until: Duration, stale_clusters: &[(&str, Duration)]) -> String {
     let mut text = format!("{DATE_COMMENT_PREFIX}{}\n", to_timestamp(measured_until));
     if !stale_clusters.is_empty() {
@@ -603,7 +608,7 @@ mod tests {
                 &clusters,
             );
             assert!(diagnostics.is_empty(), "{diagnostics:?}");
-            (table.date.map(|date| date.measured_until.as_secs()), table.rows[0].networks)
+            (table.learned.map(|learned| learned.measured_until.as_secs()), table.rows[0].networks)
         };
         let text = "# measured until 2026-12-20T03:00:00Z\nfrom,cluster,ms,networks\nSG,sin,1,41\n";
         assert_eq!(table(text), (Some(1_797_735_600), Some(41)));

@@ -269,7 +269,7 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         ecs,
         distance,
         rtt_rows: rtt,
-        rtt_date: measured,
+        learned_table: measured,
         rtt_margin,
         quality,
         vantages,
@@ -285,7 +285,7 @@ fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
         && *vantages == other.vantages
         && *rules == other.rules
         && *rtt == other.rtt_rows
-        && *measured == other.rtt_date
+        && *measured == other.learned_table
 }
 
 fn resolve_policy(
@@ -337,7 +337,7 @@ fn resolve_policy(
     }
 
     let rtt = raw.rtt.as_ref().and_then(|path| config.includes.rtt.get(&path.value));
-    let measured = rtt.and_then(|table| table.date.clone());
+    let measured = rtt.and_then(|table| table.learned.clone());
     let rows = rtt.into_iter().flat_map(|table| &table.rows);
     let rtt = rows.filter(|row| clusters.contains(&row.cluster)).copied().collect();
 
@@ -350,7 +350,7 @@ fn resolve_policy(
         ecs: raw.ecs,
         distance: raw.distance,
         rtt_rows: rtt,
-        rtt_date: measured,
+        learned_table: measured,
         rtt_margin: raw.rtt_margin,
         quality: raw.quality,
         vantages: config.clusters.vantages.iter().map(|vantage| vantage.location).collect(),

@@ -61,7 +61,7 @@ impl PolicyMapInput<'_> {
             // Not used to compile a map.
             key: _,
             ecs: _,
-            rtt_date: _,
+            learned_table: _,
             quality: _,
         } = self.policy;
         let hasher = &mut SipHasher13::new();

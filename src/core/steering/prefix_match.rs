@@ -201,7 +201,7 @@ pub(super) mod tests {
             ecs: true,
             distance: DistanceModel::GreatCircle,
             rtt_rows: Vec::new(),
-            rtt_date: None,
+            learned_table: None,
             rtt_margin: Duration::from_millis(20),
             quality: None,
             vantages: [].into(),

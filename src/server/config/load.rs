@@ -92,8 +92,8 @@ fn suspect_learned_tables(loaded: &LoadedConfig) -> Vec<Diagnostic> {
     let Some(failure) = loaded.expectations.failures.first() else { return Vec::new() };
 
     // A table in the repository is named by its relative path.
-    let dates = loaded.plan.policies.iter().filter_map(|policy| policy.rtt_date.as_ref());
-    let mut files: BTreeSet<&str> = dates.map(|date| &*date.file).collect();
+    let tables = loaded.plan.policies.iter().filter_map(|policy| policy.learned_table.as_ref());
+    let mut files: BTreeSet<&str> = tables.map(|table| &*table.file).collect();
     files.retain(|file| loaded.rtt_tables.iter().any(|table| table == Path::new(file)));
 
     let to_error = |file| {

@@ -141,7 +141,7 @@ fn preferred_clusters(table: &LearnedRttTable) -> Vec<[&'static str; 4]> {
         ecs: true,
         distance: GreatCircle,
         rtt_rows: table.rows.clone(),
-        rtt_date: None,
+        learned_table: None,
         rtt_margin: Duration::from_millis(5),
         quality: None,
         vantages: [].into(),

@@ -312,7 +312,7 @@ fn describe_cost_basis(policy: &Policy, ranking: &ClientRanking, unix_time: Opti
             };
             let networks = format_count(networks as usize, "network");
             let age = policy
-                .rtt_date
+                .learned_table
                 .as_ref()
                 .zip(unix_time)
                 .map(|(table, unix_time)| format!(", {} old", table.format_age(unix_time)));

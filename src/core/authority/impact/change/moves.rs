@@ -149,7 +149,7 @@ fn describe_rtt_change(sides: [(&DiffSide<'_>, &RoutingMap); 2]) -> Option<Strin
         policy.rtt_rows.iter().map(row).filter(|(_, _, key, _)| is_shared(key)).collect::<Vec<_>>()
     };
     let count = new.1.rtt_rows.len();
-    let file = new.1.rtt_date.as_ref().map(|table| format!(" in {}", table.file));
+    let file = new.1.learned_table.as_ref().map(|table| format!(" in {}", table.file));
     (rows(old) != rows(new)).then(|| match count {
         0 => "measured RTTs are no longer used".into(),
         1 => format!("the RTT table changed and now has 1 row{}", file.unwrap_or_default()),

@@ -31,7 +31,7 @@ use crate::observability::alert::text::outage::{
 };
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
-use crate::steering::rules::RttTableDate;
+use crate::steering::rules::LearnedTableMetadata;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,8 +211,9 @@ pub fn stale_measurement_conditions(
     max_age: Duration,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
-    let tables = plan.policies.iter().filter_map(|policy| policy.rtt_date.as_deref());
-    let tables: BTreeMap<&Arc<str>, &RttTableDate> = tables.map(|table| (&table.file, table)).collect();
+    let tables = plan.policies.iter().filter_map(|policy| policy.learned_table.as_deref());
+    let tables: BTreeMap<&Arc<str>, &LearnedTableMetadata> =
+        tables.map(|table| (&table.file, table)).collect();
 
     let mut conditions = Vec::new();
     for (file, table) in tables {
