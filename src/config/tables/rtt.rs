@@ -266,7 +266,7 @@ pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str]) -> String {
         let _ = write!(text, "{source},{},{ms},{networks},{only_in}", cluster_keys[usize::from(cluster.0)]);
         let _ = match trouble {
             Some(PathTrouble::Slow { added_ms }) => writeln!(text, ",{added_ms}"),
-            Some(PathTrouble::Unreachable) => writeln!(text, ",{TIMEOUT_KEYWORD}"),
+            Some(PathTrouble::Blocked) => writeln!(text, ",{TIMEOUT_KEYWORD}"),
             None if has_trouble => writeln!(text, ","),
             None => writeln!(text),
         };
@@ -465,7 +465,7 @@ impl RttRowParser<'_> {
 /// Moves the part of `row.ms` that `delay` states to `row.trouble`. Returns `None` if `delay` is invalid.
 fn separate_delay(row: RttRow, delay: &str, separator: u8) -> Option<RttRow> {
     let trouble = if delay.eq_ignore_ascii_case(TIMEOUT_KEYWORD) {
-        PathTrouble::Unreachable
+        PathTrouble::Blocked
     } else {
         match parse_milliseconds(delay, separator).filter(|ms| *ms <= row.ms)? as u32 {
             0 => return Some(row),
@@ -481,7 +481,7 @@ fn separate_delay(row: RttRow, delay: &str, separator: u8) -> Option<RttRow> {
 fn delay_ms(trouble: PathTrouble) -> f64 {
     match trouble {
         PathTrouble::Slow { added_ms } => added_ms.into(),
-        PathTrouble::Unreachable => TIMEOUT_DELAY_MS,
+        PathTrouble::Blocked => TIMEOUT_DELAY_MS,
     }
 }
 
@@ -633,7 +633,7 @@ mod tests {
         let (rows, diagnostics) = parse_text(text);
         let parsed: Vec<_> = rows.iter().map(|row| (row.ms, row.trouble)).collect();
         let slow = PathTrouble::Slow { added_ms: 80 };
-        assert_eq!(parsed, [(12.3, Some(slow)), (12.3, Some(PathTrouble::Unreachable)), (2.0, None)]);
+        assert_eq!(parsed, [(12.3, Some(slow)), (12.3, Some(PathTrouble::Blocked)), (2.0, None)]);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         assert_eq!(format_rtt_table(&rows, &["sin"]), text);
 
@@ -641,10 +641,7 @@ mod tests {
             "from,cluster,ms,recent_delay_ms\nMY,sin,12,Timeout\nID,sin,12,0\nSG,sin,12,13\nTH,sin,12,down\n";
         let (rows, diagnostics) = parse_text(edited);
         let parsed: Vec<_> = rows.iter().map(|row| (row.ms, row.trouble)).collect();
-        assert_eq!(
-            (parsed, diagnostics.len()),
-            (vec![(12.0, Some(PathTrouble::Unreachable)), (12.0, None)], 2)
-        );
+        assert_eq!((parsed, diagnostics.len()), (vec![(12.0, Some(PathTrouble::Blocked)), (12.0, None)], 2));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::health::target::ProbeSpec;
 use crate::observability::alert::condition::git_sync::short_commit_id;
 use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
-use crate::observability::path_text::PathKey;
+use crate::steering::path_trouble::PathKey;
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
 /// and the log line, so a deserialized payload cannot reproduce its message.

@@ -345,7 +345,7 @@ pub(super) mod tests {
             &|policy| policy.rules[2].order = RuleOrder::Prefer(vec![ClusterId(7)]),
             &|policy| policy.rules[0].clients.asns = vec![64500],
             &|policy| policy.rtt_rows[0].ms = 13.0,
-            &|policy| policy.rtt_rows[0].trouble = Some(PathTrouble::Unreachable),
+            &|policy| policy.rtt_rows[0].trouble = Some(PathTrouble::Blocked),
             &|policy| policy.rtt_rows[0].country_filter = Country::parse("MY"),
             &|policy| policy.rtt_rows[0].source = RttSource::Asn(64500),
         ];

@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::rules::{PathTrouble, RttRow, RttSource};
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location::Country;
 
 /// The extra delay at which a path counts as changed. Queues in home networks add less.
@@ -32,7 +34,59 @@ pub struct TroubledPath {
 impl TroubledPath {
     /// Sorts blocked paths before slow ones, and then the largest first.
     pub(crate) fn sort_key(&self) -> impl Ord + use<> {
-        Reverse((self.trouble == PathTrouble::Unreachable, self.networks, self.trouble))
+        Reverse((self.trouble == PathTrouble::Blocked, self.networks, self.trouble))
+    }
+}
+
+/// The more severe kind sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TroubleKind {
+    Blocked,
+    Slow,
+}
+
+impl TroubleKind {
+    pub const ALL: [TroubleKind; 2] = [TroubleKind::Blocked, TroubleKind::Slow];
+
+    pub fn from_trouble(trouble: PathTrouble) -> TroubleKind {
+        match trouble {
+            PathTrouble::Blocked => TroubleKind::Blocked,
+            PathTrouble::Slow { .. } => TroubleKind::Slow,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            TroubleKind::Blocked => "blocked",
+            TroubleKind::Slow => "slow",
+        }
+    }
+}
+
+/// Identifies a troubled path from one table to the next, whatever its delay and the part of the country that it affects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PathKey {
+    pub country: String,
+    /// `None` stands for all carriers.
+    pub asn: Option<u32>,
+    pub cluster: String,
+    pub trouble: TroubleKind,
+}
+
+impl PathKey {
+    pub(crate) fn new(path: &TroubledPath, inventory: &Inventory) -> PathKey {
+        let (asn, country) = match path.clients {
+            PathClients::Country(country) | PathClients::PartOfCountry(country) => (None, country),
+            PathClients::Carrier(asn, country) => (Some(asn), country),
+        };
+        let cluster = inventory.cluster(path.cluster).key.to_string();
+        PathKey {
+            country: country.to_string(),
+            asn,
+            cluster,
+            trouble: TroubleKind::from_trouble(path.trouble),
+        }
     }
 }
 
@@ -83,7 +137,7 @@ fn is_explained_by_country(
     let PathClients::Carrier(_, country) = path.clients else { return false };
     match paths.get(&(PathClients::Country(country), path.cluster)).map(|shared| shared.trouble) {
         None => false,
-        Some(PathTrouble::Unreachable) => true,
+        Some(PathTrouble::Blocked) => true,
         Some(PathTrouble::Slow { added_ms }) => {
             path.trouble < PathTrouble::Slow { added_ms: added_ms.saturating_add(PATH_CHANGE_MS) }
         }

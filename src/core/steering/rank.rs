@@ -367,10 +367,9 @@ pub(super) mod tests {
 
                 let from = RttSource::Country(Country::parse("MY").unwrap());
                 for id in all.iter().copied().filter(is_unreachable) {
-                    policy.rtt_rows.push(RttRow {
-                        trouble: Some(PathTrouble::Unreachable),
-                        ..RttRow::new(from, id, 1.0)
-                    });
+                    policy
+                        .rtt_rows
+                        .push(RttRow { trouble: Some(PathTrouble::Blocked), ..RttRow::new(from, id, 1.0) });
                 }
                 let ranked = ranking_for(&policy, location).order;
 

@@ -16,7 +16,7 @@ use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::health::target::TargetKey;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::condition::evaluate::DatabaseBuildDate;
-use steerdns_core::observability::path_text::TroubleKind;
+use steerdns_core::steering::path_trouble::TroubleKind;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_net::stream::ConnectionCounters;

@@ -226,7 +226,7 @@ pub(super) fn explain_ranked_list(
         let ranked = ranking.and_then(|ranking| ranking.order.iter().find(|ranked| ranked.cluster == *id));
         let row = ranked.and_then(|ranked| policy.rtt_rows.get(ranked.rtt_row?));
         let path_trouble = if unreachable.contains(id) {
-            Some(PathTrouble::Unreachable)
+            Some(PathTrouble::Blocked)
         } else {
             row.and_then(|row| row.trouble)
         };
@@ -312,7 +312,7 @@ pub(super) fn explain_ranked_list(
 
 pub(super) fn describe_path_trouble(trouble: PathTrouble) -> String {
     match trouble {
-        PathTrouble::Unreachable => "unreachable for this client".into(),
+        PathTrouble::Blocked => "unreachable for this client".into(),
         PathTrouble::Slow { added_ms } => format!("{added_ms} ms slower than usual for this client"),
     }
 }

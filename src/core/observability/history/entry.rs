@@ -13,7 +13,7 @@ use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 use crate::observability::legacy;
-use crate::observability::path_text::PathKey;
+use crate::steering::path_trouble::PathKey;
 
 /// How often a running server writes [`HistoryEvent::Alive`]. This is how precisely the log shows when a
 /// server was killed.

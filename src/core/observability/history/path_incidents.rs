@@ -7,7 +7,8 @@ use crate::authority::plan::Plan;
 use crate::base::text::format_count;
 use crate::observability::event::EventPayload;
 use crate::observability::history::entry::PathIncident;
-use crate::observability::path_text::{PathKey, TroubleKind, describe_troubled_path, format_clients};
+use crate::observability::path_text::{describe_troubled_path, format_clients};
+use crate::steering::path_trouble::{PathKey, TroubleKind};
 
 /// The maximum number of incidents that one table starts, and of its events. A cable cut can affect hundreds of carriers.
 const NAMED_PATHS_MAX: usize = 20;

@@ -20,7 +20,7 @@ use crate::observability::alert::notification::AlertEvent;
 use crate::observability::alert::subject::AlertSubject;
 use crate::observability::event::EventPayload;
 use crate::observability::legacy;
-use crate::observability::path_text::PathKey;
+use crate::steering::path_trouble::PathKey;
 
 /// Identical entries from different servers are treated as one event if they are within this many ms.
 const DEDUP_WINDOW_MS: u64 = 15_000;

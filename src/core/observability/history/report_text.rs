@@ -18,8 +18,8 @@ use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::base::text::{format_count, format_time_span, join_truncated};
 use crate::base::time::format_rfc3339;
-use crate::observability::path_text::TroubleKind;
 use crate::observability::shares::ClusterShareBasis;
+use crate::steering::path_trouble::TroubleKind;
 
 /// The maximum number of rows in a table. Nobody reads more in a meeting, and the JSON output has them all.
 const MAX_TABLE_ROWS: usize = 200;

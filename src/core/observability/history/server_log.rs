@@ -12,7 +12,7 @@ use super::entry::{
 use super::period::{ReportPeriod, WallTime, saturating_millis};
 use super::traffic_impact::ShiftPhase;
 use crate::authority::impact::displaced::DisplacementReason;
-use crate::observability::path_text::PathKey;
+use crate::steering::path_trouble::PathKey;
 
 /// How many consecutive [`HistoryEvent::Alive`] entries must be missing to count as a gap. A busy machine
 /// writes them late.

@@ -106,7 +106,7 @@ impl RowBuilder<'_> {
     fn find_trouble(&self, region: NetworkRegion, cluster: ClusterId) -> Option<(PathTrouble, u32)> {
         let groups = [region.carrier_group(), region.country_group()];
         if let Some(networks) = groups.into_iter().find_map(|group| self.unreachable.get(&(group, cluster))) {
-            return Some((PathTrouble::Unreachable, *networks));
+            return Some((PathTrouble::Blocked, *networks));
         }
 
         let regional = self.delays.regional_correction(region, cluster).unwrap_or_default();

@@ -7,7 +7,7 @@ use steerdns_core::observability::alert::notification::AlertEvent;
 use steerdns_core::observability::event::{
     CommitAction, EventPayload, EventTarget, EvictionEventStep, RejectionOccasion,
 };
-use steerdns_core::observability::path_text::PathKey;
+use steerdns_core::steering::path_trouble::PathKey;
 
 pub(super) fn log_event(payload: &EventPayload) {
     let message = payload.summary();
