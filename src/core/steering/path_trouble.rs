@@ -10,7 +10,7 @@ use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location::Country;
 
 /// The extra delay at which a path counts as changed. Queues in home networks add less.
-pub(super) const PATH_CHANGE_MS: u32 = 20;
+pub(super) const PATH_CHANGE_MS: f32 = 20.0;
 
 /// The clients at one end of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +139,7 @@ fn is_explained_by_country(
         None => false,
         Some(PathTrouble::Blocked) => true,
         Some(PathTrouble::Slow { added_ms }) => {
-            path.trouble < PathTrouble::Slow { added_ms: added_ms.saturating_add(PATH_CHANGE_MS) }
+            path.trouble < PathTrouble::Slow { added_ms: added_ms.saturating_add(PATH_CHANGE_MS as u32) }
         }
     }
 }

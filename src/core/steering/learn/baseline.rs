@@ -117,7 +117,7 @@ fn subtract_slow_hours(all: &mut [RttResidual], residuals: &RttResiduals) -> Slo
 
         for (hour, hour_ms) in path.chunk_by_mut(|a, b| a.hour == b.hour).zip(hour_medians) {
             let delay_ms = hour_ms - usual_ms;
-            if hour.len() >= MIN_NETWORKS && delay_ms >= PATH_CHANGE_MS as f32 {
+            if hour.len() >= MIN_NETWORKS && delay_ms >= PATH_CHANGE_MS {
                 hour.iter_mut().for_each(|residual| residual.ms -= delay_ms);
                 let (cluster, carrier) = path_of(&hour[0]);
                 slow_hours.insert((cluster, carrier, hour[0].hour));

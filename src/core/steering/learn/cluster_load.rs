@@ -58,7 +58,7 @@ impl CountryCounts {
 impl SampleCounts {
     fn count(&mut self, excess: &ExcessDelay) {
         self.all += 1;
-        self.fast += usize::from(excess.ms < PATH_CHANGE_MS as f32);
+        self.fast += usize::from(excess.ms < PATH_CHANGE_MS);
     }
 
     fn add(&mut self, other: SampleCounts) {
@@ -124,7 +124,7 @@ fn estimate_load(samples: &[ExcessDelay], totals: &SliceTotals, residuals: &RttR
 
     let number = slice_number(&samples[0]);
     let mut countries: BTreeMap<Country, CountryCounts> = BTreeMap::new();
-    if ms >= PATH_CHANGE_MS as f32 {
+    if ms >= PATH_CHANGE_MS {
         for excess in samples {
             let country = residuals.region(excess.network).country;
             let counts = countries.entry(country).or_default();
