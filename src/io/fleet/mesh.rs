@@ -323,7 +323,10 @@ impl FleetMesh {
                 let stream = match result {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(reason)) => return mesh.log_rejection(from.ip(), &reason),
-                    Err(_) => return mesh.log_rejection(from.ip(), "TLS handshake timed out after 10s"),
+                    Err(_) => {
+                        let reason = format!("TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}");
+                        return mesh.log_rejection(from.ip(), &reason);
+                    }
                 };
                 drop(permit);
                 mesh.run_connection(TlsStream::from(stream), from, false).await;
@@ -427,7 +430,8 @@ impl FleetMesh {
             let stream = TlsConnector::from(client).connect(name, stream).await;
             Ok((stream.map_err(|error| io_error::describe_error(&error))?, to))
         });
-        let (stream, to) = handshake.await.map_err(|_| "timed out after 10s".to_owned())??;
+        let (stream, to) =
+            handshake.await.map_err(|_| format!("timed out after {HANDSHAKE_TIMEOUT:?}"))??;
         let stream = TlsStream::from(stream);
         let machine =
             self.authenticate_peer(&stream).ok_or("the peer's certificate is not valid for this fleet")?;

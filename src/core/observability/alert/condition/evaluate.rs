@@ -204,10 +204,10 @@ pub fn stale_database_conditions(
 }
 
 /// Returns a condition for each RTT table whose newest measurement is older than `max_age`, overall or for a cluster that
-/// `is_serving`. Skips tables without a date.
+/// `is_in_rotation`. Skips tables without a date.
 pub fn stale_measurement_conditions(
     plan: &Plan,
-    is_serving: impl Fn(ClusterId) -> bool,
+    is_in_rotation: impl Fn(ClusterId) -> bool,
     max_age: Duration,
     unix_time: Duration,
 ) -> Vec<AlertCondition> {
@@ -217,7 +217,7 @@ pub fn stale_measurement_conditions(
 
     let mut conditions = Vec::new();
     for (file, table) in tables {
-        let clusters = table.stale_clusters.iter().filter(|(id, _)| is_serving(*id));
+        let clusters = table.stale_clusters.iter().filter(|(id, _)| is_in_rotation(*id));
         let (cluster, measured_until) = match clusters.min_by_key(|(_, until)| *until) {
             Some((id, until)) if unix_time.saturating_sub(table.measured_until) <= max_age => {
                 (format!(" of cluster {}", plan.inventory.cluster(*id).key), *until)
