@@ -163,7 +163,8 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let is_dissenting =
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
-    let dissent = dissent.map(|cause| format!("down only from this nameserver ({cause})"));
+    let dissent =
+        dissent.map(|cause| format!("down from this nameserver, but up by the fleet's vote ({cause})"));
     let load = target.load.map(format_load);
     let clients = target.clients.map(format_client_count);
     let details: Vec<String> = [problems, dissent, load, clients].into_iter().flatten().collect();

@@ -12,6 +12,7 @@
 //! state_table      the publisher's view of all targets of a Plan
 //! first_success    whether a target has ever been up; a node from an inventory is starting until then
 //! quorum           combines the votes of all nameservers of a fleet into one verdict
+//! probe_assignment divides the probes among the nameservers of a region
 //! shared_details   the cause, slowness and certificate that the probing nameservers share
 //! record           the result of both, which all decisions and views use
 //! failback         clusters that have failed and wait for a manual failback
@@ -48,6 +49,7 @@ pub mod load_source;
 pub mod overrides;
 pub mod partial_failure;
 pub(crate) mod path_stats;
+pub mod probe_assignment;
 pub mod probe_details;
 pub mod probe_lag;
 pub(crate) mod probe_timer;

@@ -18,8 +18,8 @@
 //! After startup, a member uses the fleet's saved health status and responds with a 1-second TTL until it has
 //! probe results or votes.
 //!
-//! Members fetch an inventory at different times, so their lists often differ. In a cluster with an
-//! inventory, each vote therefore identifies its address and health check, and members combine their votes
+//! Members receive inventories and dynamic updates at different times, so their lists often differ. In a cluster
+//! with such nodes, each vote therefore identifies its address and health check, and members combine their votes
 //! for all nodes that they have in common.
 
 use std::borrow::Cow;
@@ -31,11 +31,10 @@ use std::time::Duration;
 
 use siphasher::sip::SipHasher13;
 
-use super::drill::NodeKeys;
 use super::failback::FailbackRecords;
 use super::shared_details::DetailsByCluster;
 use super::state_machine::VerdictTracker;
-use super::target::{ProbeTarget, TargetKey};
+use super::target::{ProbeSpec, ProbeTarget, TargetKey};
 use super::verdict::{DRILL_LAYER, Verdict};
 use crate::base::time::CurrentTime;
 
@@ -43,9 +42,6 @@ use crate::base::time::CurrentTime;
 pub const MAX_VANTAGES: usize = 32;
 /// The maximum number of voting regions. Servers in additional regions vote with the last one.
 const MAX_REGIONS: usize = 64;
-/// How many vantage points of a region probe each target, if the region has more than that. A tie means up, so with
-/// two, one that has died or shares the target's site would keep it in rotation.
-pub const PROBERS_PER_REGION: usize = 3;
 /// How long votes may take to reach all nameservers, in addition to the times in
 /// [`DetectionBound`](super::detection_bound::DetectionBound). A target is suspect while vantage points have
 /// disagreed for less than this.
@@ -54,8 +50,8 @@ pub const MAX_VOTE_PROPAGATION: Duration = Duration::from_secs(2);
 /// The status of a target as seen from one vantage point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum VoteStatus {
-    /// No vote: the vantage point does not probe the target, has yet to confirm that it is up, or is running a
-    /// drill on it.
+    /// No vote: the vantage point does not probe the target, has no current result, has yet to confirm that it is
+    /// up, or is running a drill on it.
     #[default]
     Abstain,
     /// Up, or suspect.
@@ -102,7 +98,11 @@ impl TargetVote {
         }
     }
 
-    pub(crate) fn is_draining(self) -> bool {
+    pub(crate) fn is_passing(self) -> bool {
+        matches!(self.status, VoteStatus::Up | VoteStatus::HeldDown)
+    }
+
+    fn is_draining(self) -> bool {
         self.drain_flag && self.status != VoteStatus::HeldDown
     }
 
@@ -149,8 +149,7 @@ pub struct ClusterVotes {
     pub targets_fingerprint: u64,
     /// A vote for each of these targets.
     pub votes: Vec<TargetVote>,
-    /// The [`hash_each_target`] of these targets if the cluster has an inventory, and otherwise empty.
-    /// Nameservers fetch an inventory at different times, so their targets often differ in a few nodes.
+    /// The [`hash_each_target`] of these targets if the cluster's nodes change without a reload, and otherwise empty.
     pub target_hashes: Vec<u64>,
 }
 
@@ -234,21 +233,26 @@ pub fn hash_each_target<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> V
 }
 
 pub fn hash_target(target: &ProbeTarget) -> u64 {
-    fingerprint_targets(std::iter::once(target))
+    hash_spec(&target.spec)
+}
+
+pub(super) fn hash_spec(spec: &ProbeSpec) -> u64 {
+    fingerprint_specs(std::iter::once(spec))
 }
 
 /// Hashes a cluster's targets and their order. Nameservers count each other's votes if this shows that they
 /// probe the same targets the same way.
 pub fn fingerprint_targets<'t>(targets: impl Iterator<Item = &'t ProbeTarget>) -> u64 {
+    fingerprint_specs(targets.map(|target| &*target.spec))
+}
+
+fn fingerprint_specs<'s>(specs: impl Iterator<Item = &'s ProbeSpec>) -> u64 {
     let mut hasher = SipHasher13::new();
-    for target in targets {
-        let TargetKey { cluster, node, address, check } = &target.spec.key;
+    for spec in specs {
+        let TargetKey { cluster, node, address, check } = &spec.key;
         // Hash the text form, since the hash of an address may differ between builds.
-        let text = format!(
-            "{cluster} {node} {address} {check} {} {}\n",
-            target.spec.probe_addr,
-            target.spec.check.kind.as_str()
-        );
+        let text =
+            format!("{cluster} {node} {address} {check} {} {}\n", spec.probe_addr, spec.check.kind.as_str());
         hasher.write(text.as_bytes());
     }
     hasher.finish()
@@ -273,7 +277,7 @@ pub(crate) struct ClusterFingerprint {
 /// A vantage point's votes, by cluster key.
 pub type VotesByCluster = BTreeMap<Arc<str>, Arc<ClusterVotes>>;
 
-/// Another vantage point that is reachable from this nameserver and does not consider itself isolated.
+/// Another vantage point that is reachable from this nameserver and is not isolated in every address family.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumPeer {
     /// The name of its nameserver.
@@ -374,76 +378,6 @@ impl Quorum {
         }
         by_target
     }
-
-    /// Divides the probes among this region's nameservers. `clusters` yields each cluster's key and
-    /// fingerprint. A nameserver with a different fingerprint neither probes nor votes on that
-    /// cluster, so the others take over its share.
-    pub(crate) fn assign_probes<'c>(
-        &self,
-        clusters: impl Iterator<Item = (&'c Arc<str>, ClusterFingerprint)>,
-    ) -> ProbeAssignment {
-        if self.region_probers.len() <= PROBERS_PER_REGION {
-            return ProbeAssignment::default();
-        }
-        let has_same_targets = |name: &Arc<str>, cluster: &str, fingerprint: ClusterFingerprint| {
-            let Some(peer) = self.peers.iter().find(|peer| peer.name == *name) else { return false };
-            let votes = peer.cluster_votes.get(cluster);
-            votes.is_some_and(|votes| votes.targets_fingerprint == fingerprint.targets)
-                && peer.has_same_requests(cluster, fingerprint.requests)
-        };
-        let cluster_probers = |(cluster, fingerprint): (&'c Arc<str>, ClusterFingerprint)| {
-            let probers = self
-                .region_probers
-                .iter()
-                .filter(|name| **name == self.name || has_same_targets(name, cluster, fingerprint));
-            (Arc::clone(cluster), probers.cloned().collect())
-        };
-        let probers = clusters.map(cluster_probers).collect();
-        ProbeAssignment { name: Arc::clone(&self.name), probers, ..ProbeAssignment::default() }
-    }
-}
-
-/// Which targets this nameserver probes. The default: all.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ProbeAssignment {
-    name: Arc<str>,
-    /// By cluster, the vantage points of this region that have the same targets, including this one.
-    probers: BTreeMap<Arc<str>, Vec<Arc<str>>>,
-    /// The keys of the checks whose targets every nameserver probes.
-    unshared_checks: Vec<Arc<str>>,
-    /// A drill works by failing this nameserver's probes, so it must probe these nodes.
-    drilled_nodes: NodeKeys,
-}
-
-impl ProbeAssignment {
-    pub(crate) fn with_unshared_checks(self, unshared_checks: Vec<Arc<str>>) -> ProbeAssignment {
-        ProbeAssignment { unshared_checks, ..self }
-    }
-
-    pub(crate) fn with_drilled_nodes(self, drilled_nodes: NodeKeys) -> ProbeAssignment {
-        ProbeAssignment { drilled_nodes, ..self }
-    }
-
-    /// Chooses [`PROBERS_PER_REGION`] of the nameservers that could probe `key`, by hash.
-    pub(crate) fn should_probe(&self, key: &TargetKey) -> bool {
-        let node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
-        if self.unshared_checks.contains(&key.check) || self.drilled_nodes.contains(&node) {
-            return true;
-        }
-        let Some(probers) =
-            self.probers.get(&key.cluster).filter(|probers| probers.len() > PROBERS_PER_REGION)
-        else {
-            return true;
-        };
-        let weight = |name: &Arc<str>| {
-            let mut hasher = SipHasher13::new();
-            hasher.write(name.as_bytes());
-            hasher.write(format!(" {} {} {} {}", key.cluster, key.node, key.address, key.check).as_bytes());
-            (hasher.finish(), Arc::clone(name))
-        };
-        let local_weight = weight(&self.name);
-        probers.iter().filter(|name| weight(name) > local_weight).count() < PROBERS_PER_REGION
-    }
 }
 
 /// The quorum's verdict on one target.
@@ -457,6 +391,8 @@ pub struct QuorumResult {
     pub is_split: bool,
     /// Whether the target is held down and fails most of its probes.
     pub is_mostly_failing: bool,
+    /// See [`is_drain_requested`].
+    pub is_draining: bool,
     /// Bit n is set if the region with index n sees the opposite of `is_down`.
     pub dissenting_regions: u64,
 }
@@ -467,8 +403,16 @@ impl QuorumResult {
         is_held: true,
         is_split: false,
         is_mostly_failing: false,
+        is_draining: false,
         dissenting_regions: 0,
     };
+}
+
+/// Returns whether the node has asked not to receive new clients. A vantage point that no longer reaches the node
+/// repeats an old request, which counts only if none reaches it.
+pub(crate) fn is_drain_requested(mut votes: impl Iterator<Item = TargetVote> + Clone) -> bool {
+    let is_reached = votes.clone().any(TargetVote::is_passing);
+    votes.any(|vote| vote.is_draining() && (vote.is_passing() || !is_reached))
 }
 
 /// Each vote comes with its region's index. Each region's majority counts once, and a tie means up. Returns
@@ -524,6 +468,7 @@ pub fn tally_votes(votes: impl Iterator<Item = (u8, VoteStatus)>) -> Option<Quor
         is_held,
         is_split: is_split && !is_down,
         is_mostly_failing: false,
+        is_draining: false,
         dissenting_regions,
     })
 }
@@ -623,39 +568,6 @@ mod tests {
         assert_eq!(cluster_votes.encode(), "feed ud a1 b2");
         for invalid in ["feed ud a1", "feed ud a1 b2 c3", "feed u x", "feed u "] {
             assert_eq!(ClusterVotes::parse(invalid), None, "{invalid}");
-        }
-    }
-
-    #[test]
-    fn three_vantage_points_probe_each_target_and_few_targets_move_when_one_leaves() {
-        let names: Vec<Arc<str>> = (1..=5).map(|number| format!("ns{number}").into()).collect();
-        let assignment = |name: &Arc<str>, probers: &[Arc<str>]| ProbeAssignment {
-            name: name.clone(),
-            probers: BTreeMap::from([("sin".into(), probers.to_vec())]),
-            ..ProbeAssignment::default()
-        };
-        let key = |node: u8| TargetKey {
-            cluster: "sin".into(),
-            node: format!("sin-{node}").into(),
-            address: [192, 0, 2, node].into(),
-            check: "edge".into(),
-        };
-        let assigned = |probers: &[Arc<str>], node| -> Vec<Arc<str>> {
-            probers
-                .iter()
-                .filter(|name| assignment(name, probers).should_probe(&key(node)))
-                .cloned()
-                .collect()
-        };
-        let unshared = assignment(&names[0], &names).with_unshared_checks(vec!["edge".into()]);
-        for node in 0..200 {
-            assert!(unshared.should_probe(&key(node)), "every nameserver runs an unshared check");
-            let all = assigned(&names, node);
-            assert_eq!(all.len(), 3);
-            let remaining = assigned(&names[..4], node);
-            assert_eq!(remaining.len(), 3);
-            assert!(all.iter().filter(|name| **name != names[4]).all(|name| remaining.contains(name)));
-            assert_eq!(assigned(&names[..2], node).len(), 2);
         }
     }
 

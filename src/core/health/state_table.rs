@@ -58,6 +58,9 @@ struct HealthTableEntry {
     is_unprobeable: bool,
     /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
     has_peer_result: bool,
+    /// Whether this nameserver abstains because its verdict is [outdated](super::unprobeable), and a peer has had a
+    /// result since.
+    is_vote_withdrawn: bool,
     /// Whether any nameserver has had a result for the target since this process started.
     has_been_probed: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
@@ -127,6 +130,17 @@ impl MemberVerdict {
     /// Returns whether the probes pass, even if the member is held down for flapping or partial failure.
     fn is_passing(&self) -> bool {
         matches!(self.without_hold_down, Verdict::Up | Verdict::Suspect { .. })
+    }
+
+    fn to_quorum_result(self) -> QuorumResult {
+        QuorumResult {
+            is_down: self.without_hold_down == Verdict::Down,
+            is_held: self.verdict == Verdict::Down,
+            is_split: false,
+            is_mostly_failing: self.is_mostly_failing,
+            is_draining: self.is_draining,
+            dissenting_regions: self.dissenting_regions,
+        }
     }
 
     /// Returns the verdict of the nameservers in the region with this index, ignoring hold-down.
@@ -402,10 +416,18 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Abstains while a discovered node is still booting, or if this server has lost the target's address family.
+    /// Call this before counting the votes. A withdrawn vote does not return with the peer's next fault, because it is
+    /// still the older one.
+    pub(crate) fn withdraw_outdated_vote(&mut self, target: TargetId, has_peer_result: bool) {
+        let entry = &mut self.entries[target.0 as usize];
+        entry.is_vote_withdrawn =
+            entry.status.tracker.is_outdated() && (entry.is_vote_withdrawn || has_peer_result);
+    }
+
+    /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
-        if entry.is_starting() || entry.status.tracker.connectivity().is_lost() {
+        if entry.is_starting() || entry.is_vote_withdrawn || entry.status.tracker.connectivity().is_lost() {
             return TargetVote::default();
         }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
@@ -439,7 +461,7 @@ impl HealthTable {
             .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
     }
 
-    /// If `quorum` is `None`, this nameserver's own verdict applies. `is_draining` is what the peers report.
+    /// If `quorum` is `None`, this nameserver's own verdict applies, unless it has withdrawn its vote.
     ///
     /// Returns when to call this again: disagreement between nameservers makes an address suspect only
     /// temporarily, and this nameserver's last verdict on an address that others probe expires.
@@ -447,12 +469,22 @@ impl HealthTable {
         &mut self,
         target: TargetId,
         quorum: Option<QuorumResult>,
-        is_draining: bool,
         now: Instant,
     ) -> Option<Instant> {
         let entry = &mut self.entries[target.0 as usize];
         let previous = entry.fleet_verdict.take();
-        let Some(QuorumResult { is_down, is_held, is_split, is_mostly_failing, dissenting_regions }) = quorum
+        let last_result = match previous {
+            Some(previous) if entry.is_vote_withdrawn => Some(previous.member.to_quorum_result()),
+            _ => None,
+        };
+        let Some(QuorumResult {
+            is_down,
+            is_held,
+            is_split,
+            is_mostly_failing,
+            is_draining,
+            dissenting_regions,
+        }) = quorum.or(last_result)
         else {
             if let (Some(until), Some(_)) = (&mut entry.handoff_expiry, previous) {
                 // The nameservers that probed this target are gone. Their verdict applies until this one has
@@ -503,7 +535,7 @@ impl HealthTable {
             without_hold_down,
             recovered_at,
             is_released: false,
-            is_draining: is_draining || local.is_draining,
+            is_draining,
             is_mostly_failing,
             is_slow: local.is_slow,
             is_responding: local.is_responding,

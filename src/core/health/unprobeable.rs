@@ -2,7 +2,8 @@
 //!
 //! A *local error* is a probe that could not run ([`ProbeResult::Local`]) or had no route ([`ProbeResult::NoRoute`]).
 //! A target is *unprobeable* from a missing route, or from [`LOCAL_ERROR_GRACE`] of other local errors, until its next
-//! result. It keeps its last verdict meanwhile.
+//! result. It keeps its last verdict meanwhile. After [`VOTE_GRACE`] more, that verdict is *outdated* until a probe
+//! confirms or changes it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,6 +12,9 @@ use super::verdict::{FailureCause, LOCAL_LAYER, ProbeResult, TimedProbeResult};
 
 /// How long a result stays current although local errors follow it.
 pub const LOCAL_ERROR_GRACE: Duration = Duration::from_secs(5);
+/// How long a fleet member keeps its vote on an unprobeable target. Its peers can report within this time that they
+/// have the same fault, so that the last one to notice it does not decide alone.
+pub const VOTE_GRACE: Duration = Duration::from_secs(5);
 
 /// The local errors since a target's last result.
 #[derive(Clone, Debug, PartialEq)]

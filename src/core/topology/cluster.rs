@@ -381,6 +381,11 @@ impl Inventory {
 }
 
 impl Cluster {
+    /// Returns whether an inventory or dynamic updates change the nodes without a reload.
+    pub(crate) fn has_changing_nodes(&self) -> bool {
+        self.discovery.is_some() || self.writer.is_some()
+    }
+
     pub(crate) fn site(&self) -> (Option<GeoPoint>, Option<Country>) {
         (self.location, self.country)
     }

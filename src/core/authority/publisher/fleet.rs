@@ -1,26 +1,22 @@
-//! Combines this nameserver's health votes with those of the other fleet members, and divides the probes
-//! among them.
+//! Keeps the publisher's view of the fleet: the quorum, this nameserver's share of the probes, and the pools of
+//! dissenting regions.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::Publisher;
-use super::changes::CertificateExpiryEvent;
 use super::pools::{PoolInputs, build_cluster_pools};
 use super::reloads::target_ranges;
 use super::spare_capacity::SpareCapacity;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::ClusterPools;
-use crate::health::certificate::CertificateChange;
 use crate::health::drill::NodeKeys;
+use crate::health::probe_assignment::{PROBERS_PER_REGION, ProbeAssignment};
 use crate::health::quorum::{
-    ClusterFingerprint, PROBERS_PER_REGION, ProbeAssignment, Quorum, QuorumPeer, QuorumResult, RegionIndexes,
-    TargetVote, VoteStatus, digest_requests, fingerprint_targets, hash_each_target, hash_target, tally_votes,
+    ClusterFingerprint, Quorum, QuorumPeer, RegionIndexes, digest_requests, fingerprint_targets,
 };
-use crate::health::state_table::records::PeerDetails;
 use crate::health::target::TargetId;
 use crate::topology::cluster::ClusterId;
 
@@ -33,12 +29,12 @@ pub(super) struct PublisherFleet {
     pub(super) quorum: Arc<Quorum>,
     /// Counts only the seconds in which the publisher ran, so that a pause of the whole process expires nothing.
     quorum_age_secs: u32,
-    voter_regions: RegionIndexes,
+    pub(super) voter_regions: RegionIndexes,
     /// Which targets this nameserver probes.
     pub(super) probe_shares: ProbeAssignment,
     drilled_nodes: NodeKeys,
     /// A fingerprint of each cluster's targets. Empty until computed.
-    fingerprints: Vec<ClusterFingerprint>,
+    pub(super) fingerprints: Vec<ClusterFingerprint>,
     /// Pools that differ for the clients of a region, by region and cluster.
     regional_pools: BTreeMap<(u8, ClusterId), Arc<ClusterPools>>,
 }
@@ -92,8 +88,7 @@ fn compute_probe_shares(
     let clusters = plan.inventory.clusters.iter().map(|cluster| &cluster.key);
     // Client counts are not gossiped, and an operator can wait for a drain on any nameserver.
     let counting = plan.checks.iter().filter(|check| check.kind.counts_clients());
-    quorum
-        .assign_probes(clusters.zip(fingerprints.iter().copied()))
+    ProbeAssignment::new(quorum, clusters.zip(fingerprints.iter().copied()))
         .with_unshared_checks(counting.map(|check| Arc::clone(&check.key)).collect())
 }
 
@@ -182,122 +177,9 @@ impl Publisher {
     pub(super) fn clear_delegated_verdicts(&mut self, now: Instant) {
         let Publisher { health, fleet, .. } = self;
         for id in health.target_ids() {
-            if !fleet.probe_shares.should_probe(&health.target(id).spec.key) {
+            if !fleet.probe_shares.should_probe(&health.target(id).spec) {
                 health.hand_off_target(id, now);
             }
-        }
-    }
-
-    /// Also updates the health records. Returns when to count again, or `None` if no timer is pending.
-    pub(super) fn count_votes(&mut self, cluster: ClusterId, now: Instant) -> Option<Instant> {
-        let index = usize::from(cluster.0);
-        let targets = self.target_ranges[index].clone();
-        let quorum = Arc::clone(&self.fleet.quorum);
-
-        let mut ballots: Vec<(u8, Cow<'_, [TargetVote]>, _)> = Vec::new();
-        let key = &self.plan.inventory.cluster(cluster).key;
-        let mut details = Vec::new();
-        if !quorum.peers.is_empty() {
-            let own = &self.plan.targets[targets.start as usize..targets.end as usize];
-            let fingerprint = self.fleet.fingerprints[index];
-            let has_inventory = self.plan.inventory.cluster(cluster).discovery.is_some();
-            let hashes = if has_inventory { hash_each_target(own.iter()) } else { Vec::new() };
-            for (peer, region) in quorum.peers.iter().zip(&self.fleet.voter_regions.peers) {
-                if !peer.has_same_requests(key, fingerprint.requests) {
-                    continue;
-                }
-                details.extend(peer.cluster_details.get(key));
-                let ballot = peer.cluster_votes.get(key);
-                let votes = ballot
-                    .and_then(|ballot| ballot.match_to_targets(fingerprint.targets, &hashes, own.len()));
-                ballots.extend(votes.map(|votes| (*region, votes, peer.cluster_details.get(key))));
-            }
-        }
-
-        let mut next = None;
-        let mut unprobeable = Vec::new();
-        for (id, position) in targets.map(TargetId).zip(0_usize..) {
-            self.health.expire_startup_grace(id, now);
-            let own = self.health.local_vote(id);
-            // An isolated vantage point abstains.
-            let observation = if self.isolation.since.is_some() { VoteStatus::Abstain } else { own.status };
-
-            let votes = || ballots.iter().map(|(region, ballot, _)| (*region, ballot[position]));
-            let observations = votes()
-                .map(|(region, vote)| (region, vote.status))
-                .chain([(self.fleet.voter_regions.local, observation)]);
-            let is_decided_locally = ballots.is_empty() || self.health.is_drilled(id);
-            let mut result = if is_decided_locally { None } else { tally_votes(observations) };
-
-            let passing =
-                votes().filter(|(_, vote)| matches!(vote.status, VoteStatus::Up | VoteStatus::HeldDown));
-            if result.is_some_and(|result| result.is_split)
-                && let Some(deadline) = self.health.recovery_veto_deadline(id, passing.count(), now)
-            {
-                result = Some(QuorumResult::DOWN);
-                next = next.into_iter().chain([deadline]).min();
-            }
-
-            let mostly_fails = votes().map(|(_, vote)| vote).chain([own]).any(TargetVote::is_mostly_failing);
-            let result = result
-                .map(|result| QuorumResult { is_mostly_failing: mostly_fails && result.is_held, ..result });
-
-            let mut peers = match quorum.built_at {
-                Some(time) if !details.is_empty() => {
-                    let hash = hash_target(self.health.target(id));
-                    PeerDetails::new(details.iter().filter_map(|details| details.get(hash)), time)
-                }
-                _ => PeerDetails::default(),
-            };
-            peers.has_result = ballots.iter().any(|(_, ballot, details)| {
-                let details = details.and_then(|details| details.get(hash_target(self.health.target(id))));
-                ballot[position].status != VoteStatus::Abstain
-                    && details.is_none_or(|details| !details.is_unprobeable)
-            });
-            let drains = votes().any(|(_, vote)| vote.is_draining());
-            if self.health.update_unprobeable(id, !ballots.is_empty(), &peers) {
-                unprobeable.push((id, result, drains, peers));
-            } else {
-                next = next.into_iter().chain(self.apply_vote(id, result, drains, &peers, now)).min();
-            }
-        }
-
-        for (id, result, drains, peers) in unprobeable {
-            if self.health.follow_other_family(id) {
-                self.update_record(id, &peers, now);
-            } else {
-                next = next.into_iter().chain(self.apply_vote(id, result, drains, &peers, now)).min();
-            }
-        }
-        next
-    }
-
-    /// Returns when to count again.
-    fn apply_vote(
-        &mut self,
-        id: TargetId,
-        result: Option<QuorumResult>,
-        is_draining: bool,
-        peers: &PeerDetails,
-        now: Instant,
-    ) -> Option<Instant> {
-        let starting = if result.is_none() { self.health.follow_starting_peers(id, peers) } else { None };
-        let next_count = self.health.apply_quorum_result(id, result.or(starting), is_draining, now);
-        let grace_end = if starting.is_none() { self.health.record_first_success(id, now) } else { None };
-        self.update_record(id, peers, now);
-        next_count.into_iter().chain(grace_end).min()
-    }
-
-    fn update_record(&mut self, id: TargetId, peers: &PeerDetails, now: Instant) {
-        let (verdict, certificate) = self.health.update_record(id, peers, now);
-        self.changes.verdicts.extend(verdict);
-        if let Some((change, expiry)) = certificate.zip(self.health.record(id).certificate) {
-            self.changes.certificates.push(CertificateExpiryEvent {
-                spec: Arc::clone(&self.health.target(id).spec),
-                remaining: expiry.expires_at().saturating_duration_since(now),
-                profile: expiry.profile,
-                renewed: change == CertificateChange::Renewed,
-            });
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::WARMUP_MAX;
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::plan::Plan;
-use crate::health::quorum::ProbeAssignment;
+use crate::health::probe_assignment::ProbeAssignment;
 use crate::health::state_table::HealthTable;
 use crate::health::target::TargetId;
 use crate::health::verdict::Verdict;
@@ -69,8 +69,7 @@ impl PendingReload {
 
     /// Returns whether every address that this nameserver probes has a result, or the deadline has passed.
     pub(super) fn is_ready(&self, now: Instant) -> bool {
-        let is_probed_here =
-            |id: &TargetId| self.probe_shares.should_probe(&self.health.target(*id).spec.key);
+        let is_probed_here = |id: &TargetId| self.probe_shares.should_probe(&self.health.target(*id).spec);
         now >= self.deadline
             || !self
                 .health

@@ -27,7 +27,7 @@ impl Publisher {
                 let target = self.health.target(id);
                 // Another fleet member may have taken over this probe. No later result would correct this
                 // one, so it must not become a vote.
-                if !self.fleet.probe_shares.should_probe(&target.spec.key) {
+                if !self.fleet.probe_shares.should_probe(&target.spec) {
                     continue;
                 }
                 let cluster = target.cluster;
@@ -40,7 +40,7 @@ impl Publisher {
 
             if let Some(PendingReload { health, probe_shares, .. }) = &mut self.pending_reload {
                 for id in health.matching_targets(spec) {
-                    if probe_shares.should_probe(&health.target(id).spec.key) {
+                    if probe_shares.should_probe(&health.target(id).spec) {
                         health.update_status(id, state);
                     }
                 }
@@ -88,7 +88,7 @@ impl Publisher {
             let _ = health.record_detail(spec, detail, now);
         }
         // A late probe of a target that has been handed off would leave a detail that nothing corrects.
-        if !self.fleet.probe_shares.should_probe(&spec.key) {
+        if !self.fleet.probe_shares.should_probe(spec) {
             return;
         }
         let Some(id) = self.health.record_detail(spec, detail, now) else { return };

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use super::{FleetAction, LocalMember};
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
+use crate::health::probe_assignment::PROBERS_PER_REGION;
 use crate::health::quality::ReportedLoad;
-use crate::health::quorum::{PROBERS_PER_REGION, TargetVote, VoteStatus};
+use crate::health::quorum::{TargetVote, VoteStatus};
 use crate::steering::balance::input::UTILIZATION_MAX;
 use crate::steering::balance::settings::BalanceConfig;
 

@@ -37,7 +37,7 @@ impl LocalMember {
             return;
         }
         self.commands.plan = Some(Arc::clone(&snapshot.plan));
-        let isolated = if snapshot.isolated_since.is_some() { "yes" } else { "" };
+        let isolated = if is_fully_isolated(snapshot) { "yes" } else { "" };
         self.publish_if_changed(ISOLATED_KEY, isolated, GossipPriority::Immediate, time);
         if last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.failbacks, &snapshot.failbacks)) {
             self.publish_failbacks(&snapshot.failbacks, time);
@@ -80,7 +80,11 @@ impl LocalMember {
         let votes = ClusterVotes {
             targets_fingerprint: *fingerprint.or_insert_with(|| fingerprint_targets(targets())),
             votes: pools.targets.iter().map(|state| state.vote).collect(),
-            target_hashes: if cluster.discovery.is_some() { hash_each_target(targets()) } else { Vec::new() },
+            target_hashes: if cluster.has_changing_nodes() {
+                hash_each_target(targets())
+            } else {
+                Vec::new()
+            },
         };
         votes.encode()
     }
@@ -149,6 +153,13 @@ impl LocalMember {
         // Persist soon, so that the next run knows what was published for new clusters.
         self.persisted = None;
     }
+}
+
+/// A member that can still probe over one address family only abstains in the other.
+fn is_fully_isolated(snapshot: &Snapshot) -> bool {
+    let mut targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    snapshot.isolated_since.is_some()
+        && targets.all(|state| state.is_probed_by_peers || state.local.lacks_family())
 }
 
 /// Latency increases are rounded to this many milliseconds before publishing, so that noise causes no
