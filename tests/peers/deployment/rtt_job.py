@@ -210,6 +210,8 @@ class RttJob(unittest.TestCase):
             return self.git("rev-parse", "--short", "HEAD").strip() in status.communicate(timeout=DEADLINE_SECS)[0]
 
         self.wait_until(is_serving)
+        # The server fetches once after its start. A reload waits for that, so the fetch cannot bring a later commit.
+        self.control(host, "reload")
         return server
 
     def control(self, host: str, *arguments: str) -> None:
