@@ -435,7 +435,7 @@ impl ProbeSimulation {
     fn apply_actions(&mut self, actions: Vec<SchedulerAction>) {
         for action in actions {
             match action {
-                SchedulerAction::Start { probe, spec, timeout: allowed } => {
+                SchedulerAction::Start { probe, spec, timeout: allowed, .. } => {
                     self.probes_started += 1;
                     let server = ProbeSimulation::server_index(&spec);
                     let completion = self.simulate_probe(probe, server, allowed);

@@ -2,6 +2,7 @@
 //! coexist with that CNAME.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
@@ -11,6 +12,7 @@ use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::dns::zone::tree::non_alias_target;
+use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::steering::rules::Policy;
 use steerdns_core::steering::service::{
     AllDownAction, GENERATED_LABEL, generate_cluster_name, has_external_target,
@@ -105,6 +107,40 @@ pub(super) fn check_external_targets(
     }
     if !aliases.is_empty() {
         check_conflicting_records(config, &aliases, diagnostics);
+    }
+}
+
+/// Notes each external target whose probes request only the name of its first service, although others rely on them.
+pub(super) fn note_unprobed_names(
+    inventory: &Inventory,
+    checks: &[Arc<HealthCheck>],
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    for id in inventory.ids().filter(|id| inventory.cluster(*id).is_external()) {
+        let cluster = inventory.cluster(id);
+        let mut users = services.iter().filter(|service| {
+            let policy = service.policy_index.map(|index| &policies.all[index].policy);
+            policy.is_some_and(|policy| policy.clusters.contains(&id)) || service.fallback() == Some(id)
+        });
+        let Some(first) = users.next() else { continue };
+
+        let uses_default_host = |service: &&ResolvedService<'_>| {
+            let leaves = service.check.or(cluster.check).map(|check| leaf_checks(checks, check));
+            leaves.into_iter().flatten().any(|leaf| checks[usize::from(leaf.0)].kind.uses_default_host())
+        };
+        let Some(unprobed) = users.find(uses_default_host) else { continue };
+
+        let message = format!(
+            "probes of external target `{}` request only the name of service {}, so an expired certificate or \
+             another fault of service {} is not detected",
+            cluster.key,
+            format_service_name(first.raw),
+            format_service_name(unprobed.raw)
+        );
+        let hint = "define one cluster for each service, with the same `target`";
+        diagnostics.push(Diagnostic::note(unprobed.raw.owner.span.clone(), message).with_hint(hint));
     }
 }
 

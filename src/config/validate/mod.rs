@@ -165,6 +165,7 @@ pub(crate) fn validate_config(
         diagnostics,
     );
     external_targets::check_external_targets(&config, &inventory, &policies, &services, diagnostics);
+    external_targets::note_unprobed_names(&inventory, &checks, &policies, &services, diagnostics);
     fallbacks::check_fallbacks(&inventory, &policies, &services, diagnostics);
     unused::check_unused(&config, &policies, &services, diagnostics);
     expectations::check_expectations(

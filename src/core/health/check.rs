@@ -227,6 +227,13 @@ impl CheckKind {
         host.get_or_insert_with(|| name.into());
     }
 
+    /// Returns whether [`CheckKind::set_default_host`] would change the probe.
+    pub fn uses_default_host(&self) -> bool {
+        let mut changed = self.clone();
+        changed.set_default_host("");
+        changed != *self
+    }
+
     /// Returns the TLS settings mutably, so that the configuration loader can set the root certificates.
     pub fn tls_mut(&mut self) -> Option<&mut CheckTlsConfig> {
         match self {

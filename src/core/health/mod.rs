@@ -33,6 +33,7 @@
 //! | `MemberVerdict::verdict` | the other components of a composite check, and whether a restored verdict is confirmed |
 
 pub(crate) mod adaptive_timeout;
+mod address_rotation;
 pub mod baseline;
 pub mod certificate;
 pub mod check;
@@ -46,6 +47,7 @@ mod first_success;
 pub mod http_resource;
 pub mod isolation_detector;
 pub mod load_source;
+pub mod lookup_failure;
 pub mod overrides;
 pub mod partial_failure;
 pub(crate) mod path_stats;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::certificate::CertificateValidity;
+use super::lookup_failure::LookupError;
 use super::segments::SegmentWindow;
 
 /// A detail that a probe collects in addition to its result. It never changes a verdict.
@@ -28,6 +29,8 @@ pub enum ProbeDetail {
     Segments(SegmentWindow),
     /// A one-line warning about the target. `None` clears the previous warning.
     Warning(Option<Arc<str>>),
+    /// Why the probe used outdated addresses of the target's hostname. `None` if it did not.
+    StaleLookup(Option<LookupError>),
 }
 
 /// What a target last reported about itself.
@@ -39,4 +42,6 @@ pub struct SelfReport {
     pub drain: bool,
     /// The current warning.
     pub warning: Option<Arc<str>>,
+    /// See [`ProbeDetail::StaleLookup`].
+    pub stale_lookup: Option<LookupError>,
 }

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::adaptive_timeout::{AdaptiveTimeout, PeakDuration};
+use super::address_rotation::AddressRotation;
 use super::check::{CheckKind, HealthCheck, MAX_IN_FLIGHT};
 use super::detection_bound::{
     DetectionBound, MAX_PUBLICATION_DELAY, ORDINARY_PROBE_DURATION, REPROBE_INTERVAL,
@@ -60,6 +61,8 @@ pub(crate) enum TimerAction {
         probe: u64,
         /// The probe's timeout, which [`HealthCheck::extended_timeout`] extends once it has connected.
         timeout: Duration,
+        /// See [`AddressRotation`].
+        turn: usize,
     },
     /// Cancel this probe, since its result is no longer needed.
     Cancel {
@@ -88,6 +91,7 @@ pub(crate) struct ProbeTimer {
     superseded: Vec<InFlightProbe>,
     /// The sequence number of the next probe.
     next_seq: u64,
+    rotation: AddressRotation,
     /// When the next regular probe starts.
     next_regular: Instant,
     /// When the next re-probe starts, while the target is suspect and has re-probes reserved.
@@ -140,6 +144,7 @@ impl ProbeTimer {
             in_flight: Vec::new(),
             superseded: Vec::new(),
             next_seq: 0,
+            rotation: AddressRotation::default(),
             next_regular: now + hash_to_offset(hash, check.interval.min(MAX_FIRST_PROBE_DELAY)),
             next_reprobe: now,
             reserved_reprobes: 0,
@@ -388,7 +393,10 @@ impl ProbeTimer {
         self.next_seq += 1;
         self.next_reprobe = now + self.reprobe_interval();
         self.in_flight.push(running);
-        actions.push(TimerAction::Start { probe: running.probe, timeout });
+
+        let turn =
+            if is_regular { self.rotation.next_regular(&self.tracker) } else { self.rotation.next_reprobe() };
+        actions.push(TimerAction::Start { probe: running.probe, timeout, turn });
     }
 
     /// If the target was up and the probe failed or is late, also reserves re-probes from `budget`.

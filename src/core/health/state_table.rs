@@ -624,6 +624,7 @@ impl HealthTable {
             // Segments matter only in comparison with other targets, which `SegmentTracker` provides.
             ProbeDetail::Segments(_) => return None,
             ProbeDetail::Warning(warning) => entry.self_report.warning.clone_from(warning),
+            ProbeDetail::StaleLookup(error) => entry.self_report.stale_lookup.clone_from(error),
         }
 
         (entry.self_report != before).then_some(id)

@@ -66,13 +66,10 @@ impl PolicyMap {
         self
     }
 
-    /// Omits the original lists that a share has split.
-    pub(crate) fn lists_in_use(&self) -> impl Iterator<Item = &RankedList> {
+    /// Returns `false` for an original list that a share has split.
+    pub(crate) fn is_list_in_use(&self, index: u32) -> bool {
         let splits = self.split.as_ref().map_or(&[][..], |split| &split.lists);
-        let lists = self.lists.iter().enumerate();
-        lists
-            .filter(|(index, _)| splits.get(*index).is_none_or(|parts| parts.is_empty()))
-            .map(|(_, list)| list)
+        splits.get(index as usize).is_none_or(|parts| parts.is_empty())
     }
 
     pub(super) fn without_share_split(&self) -> PolicyMap {

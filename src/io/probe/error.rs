@@ -1,6 +1,7 @@
 //! The error type of probes, which distinguishes target failures from local errors.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -49,6 +50,17 @@ impl ProbeError {
     /// Invalid data, such as a TLS alert or an expired certificate, is a response at any layer.
     pub(super) fn caused_by(self, error: &io::Error) -> ProbeError {
         if error.kind() == io::ErrorKind::InvalidData { self.after_response() } else { self }
+    }
+
+    /// Names the probed address of a hostname.
+    pub(super) fn at_address(self, ip: IpAddr) -> ProbeError {
+        match self {
+            ProbeError::Target(cause) => {
+                let message = format!("{} (at {ip})", cause.message).into();
+                ProbeError::Target(FailureCause { message, ..cause })
+            }
+            local => local,
+        }
     }
 
     pub(super) fn after_response(self) -> ProbeError {

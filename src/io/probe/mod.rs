@@ -124,19 +124,20 @@ pub async fn run_probe(
     target_state: &TargetProbeState,
     timeout: Duration,
 ) -> (ProbeResult, Vec<ProbeDetail>) {
-    let mut output = run_until_result(spec, check_state, target_state, timeout).await;
+    let mut output = run_until_result(spec, check_state, target_state, timeout, 0).await;
     if let Some(load) = output.pending_load {
         output.details.extend(load.read(target_state).await);
     }
     (output.result, output.details)
 }
 
-/// Like [`run_probe`], but does not wait for a load in the response body.
+/// Like [`run_probe`], but does not wait for a load in the response body. `turn` selects one of a hostname's addresses.
 async fn run_until_result(
     spec: &ProbeSpec,
     check_state: &SharedCheckState,
     target_state: &TargetProbeState,
     timeout: Duration,
+    turn: usize,
 ) -> ProbeOutput {
     let deadline = ProbeDeadline::with_clock(target_state.stall_clock.clone(), timeout)
         .with_connected_timeout(spec.check.extended_timeout(timeout));
@@ -148,17 +149,21 @@ async fn run_until_result(
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
         Some(hostname) => {
-            match Box::pin(check_state.resolver().next_address(hostname, target_state, &probe.deadline)).await
-            {
-                Ok(ip) => {
+            let lookup =
+                check_state.resolver().resolve(hostname, target_state, &probe.deadline, &mut details);
+            match Box::pin(lookup).await {
+                Ok(addresses) => {
+                    let ip = addresses[turn % addresses.len()];
                     resolved_spec =
                         ProbeSpec { probe_addr: SocketAddr::new(ip, spec.probe_addr.port()), ..spec.clone() };
                     probe.spec = &resolved_spec;
+
                     // Exclude the lookup time, which is unrelated to the network path to the CDN.
                     let lookup_time = probe.deadline.elapsed();
-                    dispatch_probe(&probe, &mut details)
-                        .await
+                    let result = dispatch_probe(&probe, &mut details).await;
+                    result
                         .map(|elapsed| elapsed.saturating_sub(lookup_time))
+                        .map_err(|error| error.at_address(ip))
                 }
                 Err(error) => Err(error),
             }

@@ -70,7 +70,7 @@ impl UpstreamResolver {
 }
 
 /// Returns NOERROR or NXDOMAIN, or `None` if the resolver failed or returned a referral (RFC 2308 §2.2.1).
-fn answer_rcode(result: &Result<Lookup, NetError>) -> Option<ResponseCode> {
+pub(super) fn answer_rcode(result: &Result<Lookup, NetError>) -> Option<ResponseCode> {
     match result {
         Ok(_) => Some(ResponseCode::NoError),
         Err(NetError::Dns(DnsError::NoRecordsFound(negative))) => match negative.response_code {

@@ -1,8 +1,8 @@
 //! Resolves the hostname of a target that clients reach by name, the way their resolvers would.
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use hickory_resolver::config::{
@@ -16,11 +16,13 @@ use hickory_resolver::system_conf::read_system_conf;
 use hickory_resolver::{Resolver, TokioResolver};
 
 use super::deadline::ProbeDeadline;
-use super::error::ProbeError;
-use super::ordered_resolver::OrderedResolver;
+use super::error::{ProbeError, sanitize_line};
+use super::ordered_resolver::{OrderedResolver, answer_rcode};
 use super::target_state::TargetProbeState;
 use super::tcp;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::health::lookup_failure::{LookupError, LookupFailure, LookupFault};
+use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::NamedHost;
 
 const LAYER: &str = "resolve";
@@ -34,9 +36,10 @@ const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 /// How long a probe waits for a fresh answer when it has a cached one. This is short enough not to make the
 /// probe late (`adaptive_timeout::MIN_LATE_THRESHOLD`).
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the last known addresses are probed while no resolver responds. Our own resolvers may be at
-/// fault, and many client resolvers serve stale addresses for longer (RFC 8767).
+/// How long the last known addresses are probed while our own resolvers are at fault. Many client resolvers serve stale addresses for longer (RFC 8767).
 const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
+/// When a failed lookup is reported although it is not clear whose fault it is.
+const ATTRIBUTION_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// The caching resolver that a check's probes use.
 #[derive(Clone, Default)]
@@ -55,9 +58,15 @@ impl std::fmt::Debug for TargetResolver {
     }
 }
 
-/// The last lookup result for a target's name.
+/// What the lookups of a target's name have shown.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LookupState {
+    last: Option<CachedLookup>,
+    failure: Option<LookupFailure>,
+}
+
 #[derive(Clone, Debug)]
-pub(super) struct CachedLookup {
+struct CachedLookup {
     /// At least one address, or the reason why there is none.
     answer: Result<Vec<IpAddr>, Arc<str>>,
     resolved_at: Instant,
@@ -89,62 +98,129 @@ impl TargetResolver {
         }
     }
 
-    /// Takes the addresses of `hostname` in round-robin order, because clients receive all of them. Answers
-    /// are cached for their TTL.
-    pub(super) async fn next_address(
+    /// Returns at least one address of `hostname`. Answers are cached for their TTL. Adds to `details` whether the
+    /// addresses are outdated.
+    pub(super) async fn resolve(
         &self,
         hostname: &NamedHost,
         target_state: &TargetProbeState,
         deadline: &ProbeDeadline,
-    ) -> Result<IpAddr, ProbeError> {
+        details: &mut Vec<ProbeDetail>,
+    ) -> Result<Vec<IpAddr>, ProbeError> {
         let resolver = self.get_or_build(&hostname.resolvers)?;
-        let last_lookup = || {
-            lock_ignore_poison(&target_state.last_lookup)
-                .clone()
-                .filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
-        };
+        let state = &target_state.lookup;
+        let is_decided = lock_ignore_poison(state).is_decided();
 
-        let shared = self.clone();
-        let host = hostname.clone();
-        let cache = Arc::clone(&target_state.last_lookup);
         // The lookup continues even if this probe stops waiting, so the next probe can use its result.
-        let lookup = tokio::spawn(async move {
-            let result = refresh_lookup(resolver, &host, &cache).await;
-            let is_negative =
-                lock_ignore_poison(&cache).as_ref().is_some_and(|cached| cached.answer.is_err());
-            if host.resolvers.is_empty() && (result.is_err() || is_negative) {
-                shared.discard_if_system_servers_changed();
-            }
-            result
-        });
-
-        let lookup_result = match last_lookup() {
-            Some(CachedLookup { answer: Ok(_), .. }) => {
-                tokio::time::timeout(REFRESH_TIMEOUT.min(deadline.remaining() / 2), lookup).await.ok()
-            }
-            _ => deadline.wait(lookup).await,
+        let lookup = tokio::spawn(self.clone().look_up(resolver, hostname.clone(), Arc::clone(state)));
+        let lookup_result = match is_decided {
+            true => tokio::time::timeout(REFRESH_TIMEOUT.min(deadline.remaining() / 2), lookup).await.ok(),
+            false => deadline.wait(lookup).await,
         };
-        let Some(cached) = last_lookup() else {
+
+        let state = lock_ignore_poison(state).clone();
+        details.push(ProbeDetail::StaleLookup(state.stale_lookup_error()));
+        if let Some(error) = state.target_error() {
+            return Err(ProbeError::at_layer(LAYER, &error.message));
+        }
+
+        let Some(cached) = state.recent_lookup() else {
             let reason = match lookup_result {
                 Some(Ok(Err(error))) => error.to_string(),
                 _ => format!("no response {deadline}"),
             };
             return Err(ProbeError::Local(format!("cannot resolve `{}`: {reason}", hostname.name).into()));
         };
+        cached.answer.clone().map_err(|reason| ProbeError::at_layer(LAYER, reason))
+    }
 
-        let addresses = cached.answer.map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
-        let cursor = target_state.address_cursor.fetch_add(1, Relaxed) as usize;
-        Ok(addresses[cursor % addresses.len()])
+    async fn look_up(
+        self,
+        resolver: OrderedResolver,
+        hostname: NamedHost,
+        state: Arc<Mutex<LookupState>>,
+    ) -> Result<(), NetError> {
+        let started = Instant::now();
+        let result = refresh_lookup(&resolver, &hostname, &state).await;
+
+        let is_negative =
+            lock_ignore_poison(&state).last.as_ref().is_some_and(|cached| cached.answer.is_err());
+        if hostname.resolvers.is_empty() && (result.is_err() || is_negative) {
+            self.discard_if_system_servers_changed();
+        }
+
+        if let Err(error) = &result {
+            let message = sanitize_line(&format!("cannot resolve `{}`: {error}", hostname.name));
+            tokio::spawn(async move {
+                let evidence = test_resolver(&resolver, &hostname).await;
+                lock_ignore_poison(&state).record_failure(LookupError { since: started, message }, evidence);
+            });
+        }
+        result
     }
 }
 
+impl LookupState {
+    fn recent_lookup(&self) -> Option<&CachedLookup> {
+        self.last.as_ref().filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
+    }
+
+    /// Returns whether a probe can do without the next lookup.
+    fn is_decided(&self) -> bool {
+        self.target_error().is_some() || self.recent_lookup().is_some_and(|cached| cached.answer.is_ok())
+    }
+
+    /// Returns the error if the target's nameservers cause it.
+    fn target_error(&self) -> Option<&LookupError> {
+        let failure = self.failure.as_ref()?;
+        (failure.fault() == Some(LookupFault::Target)).then_some(&failure.error)
+    }
+
+    /// Returns the error if this server's resolver causes it, or may do so.
+    fn stale_lookup_error(&self) -> Option<LookupError> {
+        let failure = self.failure.as_ref()?;
+        let is_reported = match failure.fault() {
+            Some(LookupFault::Target) => false,
+            Some(LookupFault::Resolver) => true,
+            None => failure.error.since.elapsed() >= ATTRIBUTION_TIMEOUT,
+        };
+        is_reported.then(|| failure.error.clone())
+    }
+
+    /// Ignores a lookup that a newer one has overtaken.
+    fn record_failure(&mut self, error: LookupError, evidence: LookupFault) {
+        if self.last.as_ref().is_some_and(|cached| cached.resolved_at > error.since) {
+            return;
+        }
+
+        let now = Instant::now();
+        self.failure
+            .get_or_insert_with(|| LookupFailure::new(error, evidence, now))
+            .record_test(evidence, now);
+    }
+}
+
+/// Queries a name that only the nameservers of the top-level domain of `hostname` can answer.
+async fn test_resolver(resolver: &OrderedResolver, hostname: &NamedHost) -> LookupFault {
+    static ORIGIN: LazyLock<(RandomState, Instant)> = LazyLock::new(|| (RandomState::new(), Instant::now()));
+
+    // All probes share one name for a few seconds. Its random start keeps it out of cached NSEC ranges (RFC 8198).
+    let (hasher, start) = &*ORIGIN;
+    let nonce = hasher.hash_one(start.elapsed().as_secs() / MAX_NEGATIVE_TTL.as_secs());
+    let name = hostname.name.to_string();
+    let top_level_domain = name.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+
+    let result = resolver.lookup(&format!("{nonce:x}-steerdns.{top_level_domain}."), RecordType::A).await;
+    if answer_rcode(&result).is_some() { LookupFault::Target } else { LookupFault::Resolver }
+}
+
 /// Resolves a probed node's `hostname` and stores its addresses, or the reason why it has no usable one, in
-/// `cache`. Lookup errors are returned instead of stored, because a resolver also returns SERVFAIL when it
+/// `state`. Lookup errors are returned instead of stored, because a resolver also returns SERVFAIL when it
 /// gets no response itself.
 async fn refresh_lookup(
-    resolver: OrderedResolver,
+    resolver: &OrderedResolver,
     hostname: &NamedHost,
-    cache: &Mutex<Option<CachedLookup>>,
+    state: &Mutex<LookupState>,
 ) -> Result<(), NetError> {
     let name = hostname.name.to_string();
     // `lookup_ip` would hide the failure of one family behind the other's empty answer.
@@ -162,8 +238,11 @@ async fn refresh_lookup(
     }
 
     let (allowed, denied): (Vec<IpAddr>, Vec<IpAddr>) = ips.iter().partition(|ip| hostname.may_probe(**ip));
+    // IPv6 addresses are no substitute for the IPv4 addresses that were probed so far.
+    let last_answer = lock_ignore_poison(state).recent_lookup().and_then(|cached| cached.answer.clone().ok());
+    let needs_ipv4 = last_answer.is_some_and(|addresses| addresses.iter().any(IpAddr::is_ipv4));
     if let Some(error) = failure
-        && !allowed.iter().any(|ip| tcp::has_route(*ip))
+        && !allowed.iter().any(|ip| tcp::has_route(*ip) && (ip.is_ipv4() || !needs_ipv4))
     {
         return Err(error);
     }
@@ -178,17 +257,20 @@ async fn refresh_lookup(
              `[dynamic] networks`"
         )
         .into()),
-        _ => Ok(prefer_routable(allowed)),
+        _ => Ok(select_probed_addresses(allowed, tcp::has_route)),
     };
-    *lock_ignore_poison(cache) = Some(CachedLookup { answer, resolved_at: Instant::now() });
+    let last = Some(CachedLookup { answer, resolved_at: Instant::now() });
+    *lock_ignore_poison(state) = LookupState { last, failure: None };
     Ok(())
 }
 
-/// Returns the addresses that this machine has a route to, or all of them if none is routable. Without local
-/// IPv6, probing a CDN's IPv6 addresses yields nothing and would delay detecting its failure.
-fn prefer_routable(ips: Vec<IpAddr>) -> Vec<IpAddr> {
-    let routable: Vec<IpAddr> = ips.iter().copied().filter(|ip| tcp::has_route(*ip)).collect();
-    if routable.is_empty() { ips } else { routable }
+/// Returns the routable IPv4 addresses, or else the routable IPv6 ones, or else all. The addresses share one status,
+/// so either family would hide or imitate a failure of the other. They are sorted, because resolvers rotate them.
+fn select_probed_addresses(mut ips: Vec<IpAddr>, has_route: impl Fn(IpAddr) -> bool) -> Vec<IpAddr> {
+    ips.sort_unstable();
+    let (ipv4, ipv6): (Vec<IpAddr>, Vec<IpAddr>) =
+        ips.iter().filter(|ip| has_route(**ip)).partition(|ip| ip.is_ipv4());
+    [ipv4, ipv6].into_iter().find(|routable| !routable.is_empty()).unwrap_or(ips)
 }
 
 fn read_system_servers() -> Option<Vec<IpAddr>> {
@@ -257,4 +339,20 @@ fn resolver_settings(addresses: &[SocketAddr]) -> Result<(ResolverConfig, Resolv
     options.use_hosts_file = ResolveHosts::Never;
     options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
     Ok((config, options))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dual_stack_name_is_probed_over_one_family() {
+        let addresses = ["2001:db8::1", "192.0.2.2", "192.0.2.1"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        let [ipv6, second, first] = addresses;
+        let select = |has_route: fn(IpAddr) -> bool| select_probed_addresses(addresses.to_vec(), has_route);
+
+        assert_eq!(select(|_| true), [first, second]);
+        assert_eq!(select(|ip| ip.is_ipv6()), [ipv6]);
+        assert_eq!(select(|_| false), [first, second, ipv6]);
+    }
 }

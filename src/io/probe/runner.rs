@@ -303,8 +303,8 @@ impl ProbeRunner {
         while !actions.is_empty() {
             for action in std::mem::take(&mut actions) {
                 match action {
-                    SchedulerAction::Start { probe, spec, timeout } => {
-                        self.start_probe(probe, spec, timeout, &mut actions)
+                    SchedulerAction::Start { probe, spec, timeout, turn } => {
+                        self.start_probe(probe, spec, timeout, turn, &mut actions)
                     }
                     SchedulerAction::Cancel(probe) => {
                         if let Some(task) = self.in_flight.get(&probe) {
@@ -361,6 +361,7 @@ impl ProbeRunner {
         probe: ProbeId,
         spec: Arc<ProbeSpec>,
         timeout: Duration,
+        turn: usize,
         actions: &mut Vec<SchedulerAction>,
     ) {
         let drilled = self.drill.borrow().clone();
@@ -385,7 +386,7 @@ impl ProbeRunner {
         let task = self.tasks.spawn(async move {
             drop(permit);
             let check_state = check_state.unwrap_or_default();
-            let output = run_until_result(&spec, &check_state, &target_state, timeout).await;
+            let output = run_until_result(&spec, &check_state, &target_state, timeout, turn).await;
             FinishedProbe { spec, target_state, output }
         });
         self.probe_by_task.insert(task.id(), probe);

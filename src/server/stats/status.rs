@@ -326,6 +326,7 @@ fn target_status(
     let warning = state.health.self_report.warning.as_deref().or(mismatches.warning_for(key));
     let warning = warning
         .or((load > Some(UTILIZATION_MAX)).then_some("a load above 1,000% is ignored; check its unit"));
+    let warning = warning.or(state.health.self_report.stale_lookup.as_ref().map(|error| &*error.message));
     let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
     let local_error =
         state.local.blocking_error().map(|error| format!("cannot be probed: {}", error.message));

@@ -9,4 +9,5 @@ mod alert_properties;
 mod alert_rejected;
 mod alert_summary;
 mod behind_cdn;
+mod cdn_answers;
 mod incident_keys;

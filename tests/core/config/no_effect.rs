@@ -118,3 +118,19 @@ fn ordinary_program_without_expect_gets_a_note() {
         assert_eq!(diagnostics.is_empty(), !has_note, "{diagnostics}");
     }
 }
+
+#[test]
+fn second_name_at_a_cdn_gets_a_note_if_no_probe_requests_it() {
+    let service = "clusters = ['sin', 'fra', 'cdn']\n";
+    let second = format!("{service}[service.vod]\ncheck = 'edge'\n{service}");
+    for (kind, services, has_note) in [
+        ("'https'", second.as_str(), true),
+        ("'https'", service, false),
+        ("'https'\nhost = 'play.example.com'", &second, false),
+        ("'tcp'", &second, false),
+    ] {
+        let clusters = CLUSTERS.replace("\"tcp\"", kind) + "[cluster.cdn]\ntarget = 'play.cdn.example.net'\n";
+        let diagnostics = load_diagnostics(&clusters, services);
+        assert_eq!(diagnostics.contains("note: probes of external target `cdn`"), has_note, "{diagnostics}");
+    }
+}

@@ -4,6 +4,7 @@ mod cache_misses;
 mod certificates;
 mod fail_open;
 mod family_down;
+mod hostnames;
 mod keyframes;
 mod missing_results;
 mod partial_failure_sim;

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use steerdns_core::dns::wire::name::{Name, wire_len};
 use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::{NamedHost, ProbeSpec};
 use steerdns_core::topology::geo::location::Prefix;
 use steerdns_io::probe::TargetProbeState;
@@ -33,6 +34,8 @@ enum ResolverMode {
     /// Returns SERVFAIL for A, and an empty answer for AAAA.
     ServFailForA,
     Refused,
+    /// Returns SERVFAIL for the target's name, and NXDOMAIN for all others.
+    ServFailForTarget,
 }
 
 /// An external target named [`TARGET_NAME`], with its mock resolver and the state that its probes share.
@@ -91,6 +94,7 @@ fn resolver_response(query: &[u8], mode: u8) -> Vec<Vec<u8>> {
     let is_a = question[question.len() - 3] == 1;
     let (rcode, address): (u8, &[u8]) = match (mode, is_a) {
         (0, true) => (0, &[127, 0, 0, 1]),
+        (6, _) if question.starts_with(b"\x04play") => (2, &[]),
         (0, false) => (0, &[0xfe, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
         (1, _) => return Vec::new(),
         (2, _) | (4, true) => (2, &[]),
@@ -137,7 +141,11 @@ async fn cached_addresses_are_probed_while_resolution_fails() {
         assert!(quickest < LONG_TIMEOUT / 20, "the probe waited for the resolver: {failure_mode:?}");
     }
     shut_down_listener(&edge);
-    assert_eq!(target.run_probe().await, "connect: refused", "a failure of a cached address is detected");
+    assert_eq!(
+        target.run_probe().await,
+        "connect: refused (at 127.0.0.1)",
+        "a failure of a cached address is detected"
+    );
 }
 
 #[tokio::test]
@@ -153,6 +161,47 @@ async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
     assert_eq!(gone, format!("resolve: lookup of `{TARGET_NAME}` failed (Non-Existent Domain)"));
     target.set_resolver_mode(ResolverMode::Answer);
     assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
+}
+
+/// Covers a CDN and the hostname in a dynamic record.
+#[tokio::test]
+async fn name_that_does_not_resolve_fails_unless_the_resolver_is_at_fault() {
+    let edge = TcpListener::bind(free_port()).await.unwrap();
+    let mut targets = Vec::new();
+    for mode in [ResolverMode::ServFailForTarget, ResolverMode::ServFail] {
+        for networks in [None, Some([Prefix::parse("127.0.0.0/8").unwrap()].into())] {
+            let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+            Arc::make_mut(target.spec.named_host.as_mut().unwrap()).private_networks = networks;
+            assert_eq!(target.run_probe().await, "succeeded");
+            target.set_resolver_mode(mode);
+            targets.push((mode, target));
+        }
+    }
+
+    let started = Instant::now();
+    while !targets.is_empty() {
+        assert!(started.elapsed() < Duration::from_secs(120), "{} targets show no failure", targets.len());
+        tokio::time::sleep(Duration::from_millis(200)).await;
+
+        for (mode, target) in std::mem::take(&mut targets) {
+            let (result, details) =
+                probe_with_state(&target.spec, &target.prepared, &target.memory, LONG_TIMEOUT).await;
+            let is_stale = details.iter().any(|detail| matches!(detail, ProbeDetail::StaleLookup(Some(_))));
+            match mode {
+                ResolverMode::ServFailForTarget if result != "succeeded" => {
+                    assert!(result.starts_with("resolve: cannot resolve") && !is_stale, "{result}");
+                    assert!(started.elapsed() >= Duration::from_secs(10));
+                    target.set_resolver_mode(ResolverMode::Answer);
+                    assert_eq!(target.probe_until_changed(&result).await, "succeeded");
+                }
+                ResolverMode::ServFail if is_stale => assert_eq!(result, "succeeded"),
+                _ => {
+                    assert_eq!(result, "succeeded");
+                    targets.push((mode, target));
+                }
+            }
+        }
+    }
 }
 
 #[tokio::test]
@@ -194,7 +243,7 @@ async fn addresses_without_a_route_are_skipped() {
     }
     shut_down_listener(&edge);
     for _ in 0..4 {
-        assert_eq!(target.run_probe().await, "connect: refused");
+        assert_eq!(target.run_probe().await, "connect: refused (at 127.0.0.1)");
     }
 }
 

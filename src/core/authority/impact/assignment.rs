@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use super::client_weights::{ClientShare, ClientWeights};
-use crate::authority::plan::{ClientMapping, ServiceRoute};
+use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::after_cname::{RouteClients, slot_mapping};
 use crate::authority::snapshot::view::ServiceView;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client_classes::RankedList;
@@ -25,6 +26,24 @@ pub(super) enum ClientAssignment<C = ClusterId> {
     OtherFamily,
     /// SERVFAIL.
     ServFail,
+}
+
+impl ClientAssignment {
+    pub(super) fn from_choice(choice: Result<ClusterChoice, NoClusterReason>) -> ClientAssignment {
+        match choice {
+            Err(NoClusterReason::FamilyDown) => ClientAssignment::OtherFamily,
+            Err(NoClusterReason::AllDown) => ClientAssignment::ServFail,
+            Ok(ClusterChoice { cluster, reason: ChoiceReason::ServeAll }) => {
+                ClientAssignment::FailOpen(cluster)
+            }
+            Ok(ClusterChoice { cluster, .. }) => ClientAssignment::Healthy(cluster),
+        }
+    }
+
+    /// All slots agree on whether they get a healthy cluster, so this uses only the first.
+    pub(super) fn for_clients(clients: &RouteClients<'_>) -> ClientAssignment {
+        ClientAssignment::from_choice(clients.choose_cluster(clients.first_slot()))
+    }
 }
 
 impl<C> ClientAssignment<C> {
@@ -62,25 +81,17 @@ impl<C> ClientAssignment<C> {
 /// same code as the query path.
 pub(super) fn assign_slot(
     service: ServiceView<'_>,
-    (list, list_index): (&RankedList, u32),
+    list: (&RankedList, u32),
     slot: u8,
 ) -> (ClientAssignment, Option<ClusterChoice>) {
-    let placement =
-        ClientMapping { list, list_index, slot, node_slot: slot.into(), scope_len: 0, prefix_len: 0 };
-    let choice = service.choose_cluster(&placement);
-    let assignment = match choice {
-        Err(NoClusterReason::FamilyDown) => ClientAssignment::OtherFamily,
-        Err(NoClusterReason::AllDown) => ClientAssignment::ServFail,
-        Ok(ClusterChoice { cluster, reason: ChoiceReason::ServeAll }) => ClientAssignment::FailOpen(cluster),
-        Ok(ClusterChoice { cluster, .. }) => ClientAssignment::Healthy(cluster),
-    };
-    (assignment, choice.ok())
+    let choice = service.choose_cluster(&slot_mapping(list, slot));
+    (ClientAssignment::from_choice(choice), choice.ok())
 }
 
 /// Assigns the slots of ranked lists to clusters. Chooses only once per list if all slots must agree.
 pub(super) struct SlotAssigner<'s> {
     service: ServiceView<'s>,
-    /// Whether every pool is open to either all slots or none, and has no client limit.
+    /// See [`ServiceView::has_uniform_pools`].
     is_uniform: bool,
 }
 
@@ -90,15 +101,7 @@ impl<'s> SlotAssigner<'s> {
     }
 
     pub(super) fn from_service(service: ServiceView<'s>) -> SlotAssigner<'s> {
-        let ServiceView { snapshot, route, .. } = service;
-        let candidates = &snapshot.plan.map(route.map).candidates;
-        let mut pools = snapshot
-            .all_regional_pools()
-            .flat_map(|pools| candidates.iter().map(move |id| service.cluster_state(pools, *id).pool));
-        SlotAssigner {
-            service,
-            is_uniform: pools.all(|pool| matches!(pool.open_slots, 0 | u64::MAX) && !pool.is_limited),
-        }
+        SlotAssigner { service, is_uniform: service.has_uniform_pools() }
     }
 
     /// Visits only the slots that are set in `slots` (bit n is slot n).

@@ -4,9 +4,10 @@
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::assignment::{ClientAssignment, assign_slot};
+use super::assignment::ClientAssignment;
 use crate::authority::plan::{RouteRole, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::after_cname::RouteClients;
 use crate::authority::snapshot::name_groups::{NameGroup, collect_name_groups, first_name_and_remainder};
 use crate::authority::snapshot::view::ServiceView;
 use crate::dns::wire::edns::{ClientSubnet, ECS_PREFIX_LEN_MAX};
@@ -193,10 +194,8 @@ pub fn describe_names_losing_answers(before: &Snapshot, after: &Snapshot) -> Vec
 
 /// Returns whether some clients of a service get a healthy cluster in the state `before` but none in `after`.
 fn loses_answer(before: ServiceView<'_>, after: ServiceView<'_>) -> bool {
-    // All slots of a list agree on whether any cluster answers.
-    after.lists_with_clients().any(|list| {
-        let [had_answer, has_answer] = [before, after]
-            .map(|service| matches!(assign_slot(service, list, 0).0, ClientAssignment::Healthy(_)));
-        had_answer && !has_answer
-    })
+    let has_answer = |clients| ClientAssignment::for_clients(&clients).healthy_cluster().is_some();
+    after
+        .clients()
+        .any(|clients| !has_answer(clients) && has_answer(RouteClients { service: before, ..clients }))
 }

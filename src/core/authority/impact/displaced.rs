@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::assignment::{ClientAssignment, SlotAssigner, assign_slot};
+use super::assignment::{ClientAssignment, SlotAssigner};
 use super::client_weights::list_address_share;
 use super::flow::added_cost_ms;
 use crate::authority::dynamic::nodes::NodeSet;
-use crate::authority::plan::{ClientMapping, Plan, RouteRole, ServiceRoute};
-use crate::authority::snapshot::after_cname::is_cname_target;
+use crate::authority::plan::{Plan, RouteRole, RoutingMap, ServiceRoute};
+use crate::authority::snapshot::after_cname::{RouteClients, slot_mapping};
 use crate::authority::snapshot::name_groups::{LISTED_NAMES_MAX, NameGroup, collect_name_groups};
 use crate::authority::snapshot::view::ServiceView;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
@@ -148,10 +148,45 @@ impl ClientGroup {
         ServiceView { snapshot, route: &self.route, nodes: self.nodes.as_deref() }
     }
 
-    /// Returns the first choice of the clients of `list`. Clusters without nodes for these services do not count.
-    fn find_home(&self, snapshot: &Snapshot, list: &RankedList) -> Option<ClusterId> {
+    /// Returns the first choice of clients that have `list`, or that a CNAME has sent to `cname_cluster`. Clusters without
+    /// nodes for these services do not count.
+    fn find_home(
+        &self,
+        snapshot: &Snapshot,
+        list: &RankedList,
+        cname_cluster: Option<ClusterId>,
+    ) -> Option<ClusterId> {
         let service = self.view(snapshot);
-        list.clusters.iter().copied().find(|id| service.has_nodes(*id) || self.lost_ipv6.contains(id))
+        let mut clusters = cname_cluster.into_iter().chain(list.clusters.iter().copied());
+        clusters.find(|id| service.has_nodes(*id) || self.lost_ipv6.contains(id))
+    }
+
+    /// Returns the map to which [`DisplacedClients::lists`] refers.
+    pub(crate) fn client_map<'s>(&'s self, snapshot: &'s Snapshot) -> &'s Arc<RoutingMap> {
+        snapshot.plan.map(self.view(snapshot).first_queried().route.map)
+    }
+
+    /// Divides the share of `displaced` by the clients' first choice for the CNAME that precedes this group's answers.
+    /// Returns `None` if there is no such CNAME.
+    pub(crate) fn split_by_cname_home(
+        &self,
+        snapshot: &Snapshot,
+        displaced: &DisplacedClients,
+    ) -> Option<BTreeMap<ClusterId, f64>> {
+        if self.route.role != RouteRole::AfterCname {
+            return None;
+        }
+
+        let cname = self.view(snapshot).first_queried();
+        let policy_map = &self.client_map(snapshot).policy_map;
+        let mut homes = BTreeMap::new();
+        for (index, slot_share) in &displaced.lists {
+            let clusters = &policy_map.lists[*index as usize].clusters;
+            if let Some(home) = clusters.iter().find(|id| cname.has_nodes(**id)) {
+                *homes.entry(*home).or_default() += list_address_share(policy_map, *index) * slot_share;
+            }
+        }
+        Some(homes)
     }
 
     /// Returns each cluster's share of the address space that has it as the first choice.
@@ -159,7 +194,7 @@ impl ClientGroup {
         let policy_map = &snapshot.plan.map(self.route.map).policy_map;
         let mut shares = BTreeMap::new();
         for (list, list_index) in policy_map.lists.iter().zip(0..) {
-            if let Some(home) = self.find_home(snapshot, list) {
+            if let Some(home) = self.find_home(snapshot, list, None) {
                 *shares.entry(home).or_insert(0.0) += list_address_share(policy_map, list_index);
             }
         }
@@ -168,8 +203,8 @@ impl ClientGroup {
 
     /// Returns the clusters whose down nodes are served to some of these clients.
     pub(crate) fn fail_open_clusters(&self, snapshot: &Snapshot) -> BTreeSet<ClusterId> {
-        let lists = self.view(snapshot).lists_with_clients();
-        let clusters = lists.filter_map(|list| match assign_slot(self.view(snapshot), list, 0).0 {
+        let clients = self.view(snapshot).clients();
+        let clusters = clients.filter_map(|clients| match ClientAssignment::for_clients(&clients) {
             ClientAssignment::FailOpen(cluster) => Some(cluster),
             ClientAssignment::Healthy(_) | ClientAssignment::OtherFamily | ClientAssignment::ServFail => None,
         });
@@ -230,17 +265,18 @@ pub(super) fn find_displacements_in(
     let mut displacements = BTreeMap::new();
     for (client_group, group) in client_groups.iter().enumerate() {
         let service = group.view(snapshot);
-        let policy_map = &snapshot.plan.map(service.route.map).policy_map;
+        let policy_map = &group.client_map(snapshot).policy_map;
         let chooser = SlotAssigner::from_service(service);
-        for (list, list_index) in policy_map.lists.iter().zip(0..) {
+        for clients in service.clients() {
+            let (list, list_index) = clients.list;
             let share = list_address_share(policy_map, list_index);
             let list_space = if share > 0.0 { AddressSpace::Public } else { AddressSpace::Private };
             if list_space != space {
                 continue;
             }
 
-            let Some(from) = group.find_home(snapshot, list) else { continue };
-            let clients = ListClients::new(service, (list, list_index), &clusters);
+            let Some(from) = group.find_home(snapshot, list, clients.cname_cluster) else { continue };
+            let clients = ListClients::new(clients, &clusters);
             for (assignment, slots) in clients.displaced_slots(&chooser, from) {
                 let slot = slots.trailing_zeros() as u8;
                 let reason = clients.displacement_reason(from, slot, assignment);
@@ -310,71 +346,67 @@ impl ClusterNodeFlags {
     }
 }
 
-/// The clients of one ranked list.
+/// Clients of one ranked list, with what explains their answers.
 struct ListClients<'s> {
     service: ServiceView<'s>,
-    placement: ClientMapping<'s>,
+    clients: RouteClients<'s>,
     /// The pools as these clients see them.
     pools: &'s [Arc<ClusterPools>],
     clusters: &'s [ClusterNodeFlags],
 }
 
 impl<'s> ListClients<'s> {
-    fn new(
-        service: ServiceView<'s>,
-        (list, list_index): (&'s RankedList, u32),
-        clusters: &'s [ClusterNodeFlags],
-    ) -> ListClients<'s> {
-        let placement =
-            ClientMapping { list, list_index, slot: 0, node_slot: 0, scope_len: 0, prefix_len: 0 };
-        ListClients {
-            service,
-            pools: service.snapshot.pools_for_client(service.route, &placement),
-            placement,
-            clusters,
-        }
+    fn new(clients: RouteClients<'s>, clusters: &'s [ClusterNodeFlags]) -> ListClients<'s> {
+        ListClients { service: clients.service, clients, pools: clients.pools(), clusters }
     }
 
     /// Returns the assignments of the clients that `home` does not serve, each with a mask in which bit n is
     /// slot n.
     fn displaced_slots(&self, chooser: &SlotAssigner<'_>, home: ClusterId) -> Vec<(ClientAssignment, u64)> {
-        let ServiceView { snapshot, route, .. } = self.service;
-        let pool = self.service.cluster_state(self.pools, home).pool;
-        let is_reranked =
-            snapshot.rank_adjustments.reranked_list(route.group, self.placement.list_index).is_some();
-        let is_open = pool.status == PoolStatus::Up && pool.open_slots == u64::MAX;
         let mut assignments: Vec<(ClientAssignment, u64)> = Vec::new();
-        if is_open && !is_reranked && snapshot.recovering.is_empty() {
+        if !self.may_be_displaced(home) {
             return assignments;
         }
 
-        // A generated name keeps its cluster while that is up. If IPv4 is unusable too, the CNAME has moved the clients.
-        if let (RouteRole::AfterCname, Some(cname)) = (route.role, route.other_family)
-            && (pool.status == PoolStatus::Up
-                || !is_cname_target(self.pools, home, snapshot.plan.route(cname).kind))
-        {
-            return assignments;
-        }
-
-        chooser.for_each_slot(
-            (self.placement.list, self.placement.list_index),
-            u64::MAX,
-            |slot, assignment, _| {
-                let assignment = match assignment {
-                    // After a total outage, recovered nodes are still served as the last resort for a while.
-                    ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
-                        ClientAssignment::Healthy(id)
-                    }
-                    other => other,
-                };
-                match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
-                    Some((_, slots)) => *slots |= 1 << slot,
-                    None => assignments.push((assignment, 1 << slot)),
+        let mut add = |slot: u8, assignment| {
+            let assignment = match assignment {
+                // After a total outage, recovered nodes are still served as the last resort for a while.
+                ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
+                    ClientAssignment::Healthy(id)
                 }
-            },
-        );
+                other => other,
+            };
+            match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
+                Some((_, slots)) => *slots |= 1 << slot,
+                None => assignments.push((assignment, 1 << slot)),
+            }
+        };
+        let RouteClients { list, slots, cname_cluster, .. } = self.clients;
+        if cname_cluster.is_some() {
+            for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
+                add(slot, ClientAssignment::from_choice(self.clients.choose_cluster(slot)));
+            }
+        } else {
+            chooser.for_each_slot(list, slots, |slot, assignment, _| add(slot, assignment));
+        }
+
         assignments.retain(|(assignment, _)| *assignment != ClientAssignment::Healthy(home));
         assignments
+    }
+
+    fn may_be_displaced(&self, home: ClusterId) -> bool {
+        let ServiceView { snapshot, route, .. } = self.service;
+        let pool = self.service.cluster_state(self.pools, home).pool;
+
+        if let Some(named) = self.clients.cname_cluster {
+            // A generated name keeps its cluster while that is up. If IPv4 is down too, the CNAME's shift has the clients.
+            let ipv4 = self.service.first_queried().cluster_state(self.pools, named).pool;
+            return pool.status != PoolStatus::Up && ipv4.status != PoolStatus::Down;
+        }
+
+        let is_reranked = snapshot.rank_adjustments.reranked_list(route.group, self.clients.list.1).is_some();
+        let is_open = pool.status == PoolStatus::Up && pool.open_slots == u64::MAX;
+        !is_open || is_reranked || !snapshot.recovering.is_empty()
     }
 
     /// Returns whether `slot` gets a down node when cluster `id` fails open.
@@ -443,11 +475,8 @@ impl<'s> ListClients<'s> {
             }
             PoolStatus::Up if !state.pool.accepts_slot(slot) => DisplacementReason::SlowStart,
             PoolStatus::Up => {
-                match self
-                    .service
-                    .snapshot
-                    .current_ranking(self.service.route, &ClientMapping { slot, ..self.placement })
-                {
+                let route = self.service.first_queried().route;
+                match self.service.snapshot.current_ranking(route, &slot_mapping(self.clients.list, slot)) {
                     (_, 0) => DisplacementReason::Quality,
                     _ => DisplacementReason::Load,
                 }
@@ -462,12 +491,8 @@ impl<'s> ListClients<'s> {
         slot: u8,
         assignment: ClientAssignment,
     ) -> Option<(ClusterId, DisplacementReason)> {
-        let preferred = self
-            .placement
-            .list
-            .clusters
-            .iter()
-            .take_while(|id| assignment != ClientAssignment::Healthy(**id));
+        let (list, _) = self.clients.list;
+        let preferred = list.clusters.iter().take_while(|id| assignment != ClientAssignment::Healthy(**id));
         preferred
             .filter(|id| self.service.has_nodes(**id) && assignment.cluster() != Some(**id))
             .map(|id| (*id, self.displacement_reason(*id, slot, assignment)))

@@ -344,10 +344,6 @@ impl Plan {
         &self.groups[..self.groups.partition_point(|group| group.cname_group.is_none())]
     }
 
-    pub(crate) fn cname_group(&self, group: &ServiceGroup) -> Option<&ServiceGroup> {
-        Some(&self.groups[usize::from(group.cname_group?)])
-    }
-
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use super::Publisher;
 use super::changes::AllDownEvent;
 use crate::authority::plan::{Plan, PoolKind, ServiceGroup};
-use crate::authority::snapshot::ClusterPools;
-use crate::authority::snapshot::after_cname::group_has_clients;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
 use crate::health::scheduler::IsolationLevel;
@@ -29,39 +28,59 @@ impl Publisher {
             self.update_own_nodes_down(index, now);
 
             let group = &self.plan.groups[index];
-            // Without saved state, nodes from an inventory are out of rotation until their first probes. That
-            // neither starts an outage nor ends one.
-            let is_starting = |id: &ClusterId| {
-                self.is_awaiting_first_list(*id) || !self.pools[*id].pool(group.kind).starting.is_empty()
-            };
-            let is_undecided = self.warmup_deadline.is_some() && group.candidates.iter().any(is_starting);
-            let is_down =
-                (!is_undecided || self.all_down[index]) && is_group_down(&self.plan, group, &self.pools);
-            if std::mem::replace(&mut self.all_down[index], is_down) == is_down {
+            let is_down = self.has_outage(index);
+            if group.cname_group.is_some() || self.all_down[index] == is_down {
                 continue;
             }
 
-            // After a CNAME, an outage is only reported. The CNAME's group decides how the clients return.
-            if group.cname_group.is_none() {
-                match self.recovery_deadline(group) {
-                    Some(until) if !is_down && until > now => {
-                        _ = self.recovery_deadlines.insert(index, until)
-                    }
-                    _ => _ = self.recovery_deadlines.remove(&index),
-                }
-                if is_down {
-                    self.revert_limits_after_shared_failure(index, group.kind, now);
-                }
+            match self.recovery_deadline(group) {
+                Some(until) if !is_down && until > now => _ = self.recovery_deadlines.insert(index, until),
+                _ => _ = self.recovery_deadlines.remove(&index),
+            }
+            if is_down {
+                self.revert_limits_after_shared_failure(index, group.kind, now);
+            }
+            self.record_all_down(index, is_down);
+        }
+    }
+
+    /// Completes `snapshot`, whose answers determine the clients of the groups after a CNAME. Their outages are only
+    /// reported, because the CNAME's group decides how the clients return.
+    pub(super) fn update_all_down_after_cname(&mut self, snapshot: &mut Snapshot) {
+        for index in 0..self.plan.groups.len() {
+            if self.plan.groups[index].cname_group.is_none() {
+                continue;
             }
 
-            let group = &self.plan.groups[index];
-            self.changes.all_down.push(AllDownEvent {
-                service: self.plan.service(group.services[0]).owner.clone(),
-                other_count: group.services.len() - 1,
-                family: self.plan.pool_kinds[usize::from(group.kind)].family,
-                is_down,
-            });
+            let is_down = self.has_outage(index) && is_outage_reported(snapshot, index);
+            if self.all_down[index] != is_down {
+                self.record_all_down(index, is_down);
+                snapshot.all_down[index] = is_down;
+            }
         }
+    }
+
+    /// Without saved state, nodes from an inventory are out of rotation until their first probes. That neither starts
+    /// an outage nor ends one.
+    fn has_outage(&self, index: usize) -> bool {
+        let group = &self.plan.groups[index];
+        let is_starting = |id: &ClusterId| {
+            self.is_awaiting_first_list(*id) || !self.pools[*id].pool(group.kind).starting.is_empty()
+        };
+        let is_undecided = self.warmup_deadline.is_some() && group.candidates.iter().any(is_starting);
+        (!is_undecided || self.all_down[index]) && is_group_down(&self.plan, group, &self.pools)
+    }
+
+    fn record_all_down(&mut self, index: usize, is_down: bool) {
+        self.all_down[index] = is_down;
+
+        let group = &self.plan.groups[index];
+        self.changes.all_down.push(AllDownEvent {
+            service: self.plan.service(group.services[0]).owner.clone(),
+            other_count: group.services.len() - 1,
+            family: self.plan.pool_kinds[usize::from(group.kind)].family,
+            is_down,
+        });
     }
 
     /// A CDN that stays up does not show that the other clusters were overloaded. Its services have no steering group for
@@ -184,9 +203,15 @@ pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<Clus
                 .iter()
                 .any(|route| route.service == group.services[0] && route.family == IpFamily::V4)
     };
-    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind))
-        && !is_unused_ipv6()
-        && group_has_clients(plan, group, pools)
+    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind)) && !is_unused_ipv6()
+}
+
+/// Returns `false` while a CDN has all clients of a group, unless it has them because the CNAME's group is down too.
+pub(super) fn is_outage_reported(snapshot: &Snapshot, group: usize) -> bool {
+    let Some(cname) = snapshot.plan.groups[group].cname_group.map(usize::from) else { return true };
+    snapshot.all_down[cname]
+        || snapshot.recovering.get(cname) == Some(&true)
+        || snapshot.group_has_clients(group)
 }
 
 fn is_alive(pools: &ClusterPools, kind: u16) -> bool {

@@ -93,7 +93,7 @@ impl Publisher {
         }
         let Some(id) = self.health.record_detail(spec, detail, now) else { return };
         let cluster = self.health.target(id).cluster;
-        if let ProbeDetail::Clients(_) | ProbeDetail::Warning(_) = detail {
+        if let ProbeDetail::Clients(_) | ProbeDetail::Warning(_) | ProbeDetail::StaleLookup(_) = detail {
             // Client counts and warnings do not change any pool, and thousands of nodes may send them every
             // second.
             self.status_dirty.insert(cluster);

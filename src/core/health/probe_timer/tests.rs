@@ -333,7 +333,7 @@ fn a_target_that_was_down_may_come_back_slower() {
     let probe = fixture.tick_at(0)[0];
     fixture.complete_at(probe, connect_failure(), 750);
     fixture.timer.tick(fixture.instant_at(1000), &mut fixture.budget, &mut fixture.actions);
-    let start = TimerAction::Start { probe: 2, timeout: Duration::from_millis(2500) };
+    let start = TimerAction::Start { probe: 2, timeout: Duration::from_millis(2500), turn: 3 };
     assert!(fixture.actions.contains(&start));
 }
 

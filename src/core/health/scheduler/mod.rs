@@ -104,6 +104,8 @@ pub enum SchedulerAction {
         /// The probe's timeout, which [`extended_timeout`](super::check::HealthCheck::extended_timeout)
         /// extends once it has connected.
         timeout: Duration,
+        /// Selects one of a hostname's addresses, modulo their number.
+        turn: usize,
     },
     /// Cancel this probe, since its result is no longer needed.
     Cancel(ProbeId),
@@ -463,8 +465,8 @@ fn reschedule_wakeup(wakeups: &mut WakeupQueue, serial: u64, scheduled: &mut Sch
 
 fn to_scheduler_action(target: u64, spec: &Arc<ProbeSpec>, timer_action: TimerAction) -> SchedulerAction {
     match timer_action {
-        TimerAction::Start { probe, timeout } => {
-            SchedulerAction::Start { probe: ProbeId { target, probe }, spec: spec.clone(), timeout }
+        TimerAction::Start { probe, timeout, turn } => {
+            SchedulerAction::Start { probe: ProbeId { target, probe }, spec: spec.clone(), timeout, turn }
         }
         TimerAction::Cancel { probe } => SchedulerAction::Cancel(ProbeId { target, probe }),
         TimerAction::Report(timed, _) => SchedulerAction::Report(TargetResult { spec: spec.clone(), timed }),

@@ -113,7 +113,7 @@ fn only_changed_details_are_reported() {
     assert_eq!(record(ProbeDetail::Drain(true)), Some(TargetId(1)));
     assert_eq!(record(ProbeDetail::Warning(None)), None);
     assert_eq!(record(ProbeDetail::Warning(Some("disk".into()))), Some(TargetId(1)));
-    let self_report = SelfReport { clients: None, drain: true, warning: Some("disk".into()) };
+    let self_report = SelfReport { drain: true, warning: Some("disk".into()), ..SelfReport::default() };
     assert_eq!(&table.entry(TargetId(1)).self_report, &self_report);
     assert_eq!(&table.entry(TargetId(0)).self_report, &SelfReport::default());
 }

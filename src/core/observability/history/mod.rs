@@ -27,7 +27,6 @@
 //! AAAA. This adds no work to the query path.
 
 pub mod activity;
-mod cdn_clients;
 pub mod document;
 pub mod entry;
 pub mod outages;

@@ -183,7 +183,7 @@ impl QueryShareEstimator {
         &self,
         plan: &Plan,
         group: &ClientGroup,
-        homes: &[(ClusterId, f64)],
+        homes: &BTreeMap<ClusterId, f64>,
     ) -> Option<f64> {
         homes.iter().map(|(home, share)| self.query_share(plan, group, *home, share / 2.0)).sum()
     }

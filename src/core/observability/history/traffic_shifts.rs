@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::cdn_clients::OwnClients;
 use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
 use super::outages::FailOpenPools;
 use super::period::ClockReading;
@@ -232,15 +231,13 @@ impl TrafficShiftTracker {
         let at_ms = self.changed_ms.take().unwrap_or(now.unix_ms);
         let mut ended = std::mem::take(&mut self.ongoing);
         let mut changes = Vec::new();
-        let mut displacements = find_displacements(&snapshot, &self.audiences);
-        let own_clients = OwnClients::new(&snapshot, &self.audiences, &displacements);
-        own_clients.exclude_cdn_clients(&mut displacements);
+        let displacements = find_displacements(&snapshot, &self.audiences);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
         for displaced in displacements {
             let audience = &self.audiences[displaced.client_group];
             let share = displaced.share;
-            let query_share = match own_clients.split_by_cname_home(&displaced) {
+            let query_share = match audience.split_by_cname_home(&snapshot, &displaced) {
                 Some(homes) => self.query_shares.query_share_after_cname(&snapshot.plan, audience, &homes),
                 None => self.query_shares.query_share(&snapshot.plan, audience, displaced.from, share),
             };
@@ -275,7 +272,7 @@ impl TrafficShiftTracker {
             let added_ms = displaced.added_ms;
             let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
             self.ongoing.insert(key, (state.clone(), lists));
-            let map = Arc::clone(snapshot.plan.map(audience.route.map));
+            let map = Arc::clone(audience.client_map(&snapshot));
             let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
             changes.push(TrafficShiftChange { state, clients });
         }

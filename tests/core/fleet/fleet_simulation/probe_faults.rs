@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use steerdns_core::authority::answer::worker::Worker;
-use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit};
@@ -135,6 +135,8 @@ enum Outcome {
     Drains,
     Fails,
     NoResult,
+    /// The member gets a result, but may have frozen the status because it has lost most results of the family.
+    Frozen,
 }
 
 struct ProbeFaultSimulation {
@@ -382,6 +384,7 @@ impl ProbeFaultSimulation {
             let count = |outcome| outcomes.iter().filter(|own| **own == outcome).count();
             let detail = format!("{address} has had {outcomes:?} for {age} s");
             match (count(Outcome::Passes), count(Outcome::Drains), count(Outcome::Fails)) {
+                _ if outcomes.contains(&Outcome::Frozen) => {}
                 (0, 0, 0) if age == REPORT_SECS => self.check_reported(detail)?,
                 (0, 0, 1..) if age >= REMOVAL_SECS => {
                     self.check_rotation(address, false, Invariant::DeadNodeLeavesInTime, &detail)?;
@@ -400,7 +403,6 @@ impl ProbeFaultSimulation {
         Ok(())
     }
 
-    /// A member that has lost most results of a family freezes its other statuses too, as a single server does.
     fn observe(&mut self, member: usize, address: IpAddr) -> Outcome {
         let family = (member, address.is_ipv6());
         let outcome = match find_fault(&self.faults, member, address) {
@@ -415,7 +417,7 @@ impl ProbeFaultSimulation {
 
         let is_frozen = self.members[member].snapshot.isolated_since.is_some()
             && self.lost_result_at.get(&family).is_some_and(|second| self.second <= second + THAW_SECS);
-        if is_frozen { Outcome::NoResult } else { outcome }
+        if is_frozen && outcome != Outcome::NoResult { Outcome::Frozen } else { outcome }
     }
 
     /// Checks every snapshot of the last step.
@@ -432,10 +434,27 @@ impl ProbeFaultSimulation {
                 || self.is_answered(&process.snapshot, address) != expected
             {
                 let verb = if expected { "omits" } else { "returns" };
-                return invariant.violated(format!("{detail}, but ns{index} {verb} it"));
+                let votes = self.describe_votes(address);
+                return invariant.violated(format!("{detail}, but ns{index} {verb} it:\n{votes}"));
             }
         }
         Ok(())
+    }
+
+    fn describe_votes(&self, address: IpAddr) -> String {
+        let mut text = String::new();
+        for (index, process) in self.members.iter().enumerate() {
+            for snapshot in process.published.iter().chain([&process.snapshot]) {
+                let TargetState { effective_verdict, vote, is_probed_by_peers, .. } =
+                    find_target(snapshot, address);
+                let is_isolated = snapshot.isolated_since.is_some();
+                let peers = snapshot.quorum.peers.len();
+                text += &format!(
+                    "ns{index}: {effective_verdict:?}, {vote:?}, delegated: {is_probed_by_peers}, isolated: {is_isolated}, {peers} peers\n"
+                );
+            }
+        }
+        text
     }
 
     fn is_answered(&self, snapshot: &Snapshot, address: IpAddr) -> bool {
@@ -470,9 +489,13 @@ impl ProbeFaultSimulation {
     }
 }
 
-fn is_usable(snapshot: &Snapshot, address: IpAddr) -> bool {
+fn find_target(snapshot: &Snapshot, address: IpAddr) -> &TargetState {
     let mut targets = snapshot.pools.iter().flat_map(|pools| &pools.targets);
-    let state = targets.find(|state| state.target.spec.key.address == address).unwrap();
+    targets.find(|state| state.target.spec.key.address == address).unwrap()
+}
+
+fn is_usable(snapshot: &Snapshot, address: IpAddr) -> bool {
+    let state = find_target(snapshot, address);
     matches!(state.effective_verdict, Verdict::Up | Verdict::Suspect { .. })
         && !state.health.self_report.drain
 }

@@ -239,7 +239,7 @@ impl Nameserver {
             self.scheduler.set_targets(&self.publisher.build_probe_list(), now, &mut actions);
         }
         for action in actions {
-            let SchedulerAction::Start { probe, spec, timeout } = action else { continue };
+            let SchedulerAction::Start { probe, spec, timeout, .. } = action else { continue };
             let node = node_by_host[last_byte(spec.key.address)];
             let (duration, result) = match &*spec.key.cluster {
                 "lab" => (Duration::ZERO, ProbeResult::Succeeded(Duration::from_millis(3))),

@@ -38,8 +38,8 @@ pub(crate) fn find_bypassed_clusters(snapshot: &Snapshot) -> BypassedClusters {
     for group in &groups {
         let service = group.view(snapshot);
         let chooser = SlotAssigner::from_service(service);
-        for list in plan.map(group.route.map).policy_map.lists.iter().zip(0..) {
-            ListClients::new(service, list, &flags).record_bypasses(&chooser, &mut bypassed);
+        for clients in service.clients() {
+            ListClients::new(clients, &flags).record_bypasses(&chooser, &mut bypassed);
         }
     }
 
@@ -53,7 +53,9 @@ pub(crate) fn find_bypassed_clusters(snapshot: &Snapshot) -> BypassedClusters {
 
 impl ListClients<'_> {
     fn record_bypasses(&self, chooser: &SlotAssigner<'_>, bypassed: &mut BypassedClusters) {
-        let candidates = self.placement.list.clusters.iter().copied().filter(|id| self.is_candidate(*id));
+        let (list, _) = self.clients.list;
+        let preferred = self.clients.cname_cluster.into_iter().chain(list.clusters.iter().copied());
+        let candidates = preferred.filter(|id| self.is_candidate(*id));
         let Some(home) = candidates.clone().next() else { return };
 
         for (assignment, slots) in self.displaced_slots(chooser, home) {

@@ -19,7 +19,6 @@ use super::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
 use crate::authority::plan::{Plan, ServiceGroup};
-use crate::authority::snapshot::after_cname::is_cname_target;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::text::{format_and_more, format_and_others, format_coarse_time_span};
 use crate::base::time::format_date;
@@ -451,7 +450,8 @@ fn predict_failover(
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.
         (OutageEffect::FailsOverWherePossible, Vec::new())
-    } else if analyzer.cluster_down_impact(&pool.cluster.key) <= ViewerImpact::MaybeDownNodes {
+    } else if analyzer.cluster_down_impact(&pool.cluster.key, &[pool.family]) <= ViewerImpact::MaybeDownNodes
+    {
         let targets = analyzer.failover_targets().percentages(pool.id, &group_indices).into_iter();
         let key = |id: ClusterId| Arc::clone(&snapshot.plan.inventory.cluster(id).key);
         (OutageEffect::FailedOver, targets.map(|(id, percent)| (key(id), percent)).collect())
@@ -463,9 +463,10 @@ fn predict_failover(
 /// Returns the index of the group that decides where the clients of a failed cluster go. That is the CNAME's group if the
 /// CNAME avoids the cluster too.
 fn find_deciding_group(snapshot: &Snapshot, index: usize, failed: ClusterId) -> usize {
-    let groups = &snapshot.plan.groups;
-    match groups[index].cname_group.map(usize::from) {
-        Some(cname) if !is_cname_target(&snapshot.pools, failed, groups[cname].kind) => cname,
+    match snapshot.plan.groups[index].cname_group.map(usize::from) {
+        Some(cname) if snapshot.group_clients(index).all(|clients| clients.cname_cluster != Some(failed)) => {
+            cname
+        }
         _ => index,
     }
 }

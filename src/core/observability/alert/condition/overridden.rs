@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::after_cname::group_has_clients;
 use crate::base::text::format_and_others;
 use crate::health::overrides::EffectiveOverride;
 use crate::steering::service::ServiceId;
@@ -15,16 +13,11 @@ use crate::topology::cluster::OverrideKind;
 
 /// Returns the override of every node that can answer for the group, or `None` if any node has none, or a CDN has all of
 /// the clients.
-fn overrides_covering_group<'s>(
-    snapshot: &'s Snapshot,
-    group: &ServiceGroup,
-) -> Option<Vec<&'s EffectiveOverride>> {
-    if !group_has_clients(&snapshot.plan, group, &snapshot.pools) {
-        return None;
-    }
-
-    let pools = group.candidates.iter().map(|id| &snapshot.pools[*id]);
-    pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect()
+fn overrides_covering_group(snapshot: &Snapshot, group: usize) -> Option<Vec<&EffectiveOverride>> {
+    let pools = snapshot.plan.groups[group].candidates.iter().map(|id| &snapshot.pools[*id]);
+    let overrides =
+        pools.flat_map(|pools| pools.overrides.iter().map(Option::as_ref)).collect::<Option<_>>()?;
+    snapshot.group_has_clients(group).then_some(overrides)
 }
 
 /// Returns the worst impact among the services whose nodes all have an override, at least one of which is
@@ -34,9 +27,9 @@ pub(super) fn override_impact(
     snapshot: &Snapshot,
     verdict: &str,
 ) -> ViewerImpact {
-    let groups = snapshot.plan.groups.iter().enumerate();
-    let group_impact = |(index, group): (usize, &ServiceGroup)| {
-        let has_verdict = overrides_covering_group(snapshot, group)?
+    let groups = 0..snapshot.plan.groups.len();
+    let group_impact = |index: usize| {
+        let has_verdict = overrides_covering_group(snapshot, index)?
             .iter()
             .any(|effective| effective.kind.keyword() == verdict);
         has_verdict.then(|| analyzer.group_impact(index))
@@ -51,8 +44,8 @@ pub(super) fn all_overridden_conditions(
     to_unix_time: impl Fn(Instant) -> Duration,
 ) -> Vec<AlertCondition> {
     let mut by_key: BTreeMap<AlertKey, (Instant, BTreeSet<ServiceId>)> = BTreeMap::new();
-    for group in &snapshot.plan.groups {
-        let Some(overrides) = overrides_covering_group(snapshot, group) else { continue };
+    for (index, group) in snapshot.plan.groups.iter().enumerate() {
+        let Some(overrides) = overrides_covering_group(snapshot, index) else { continue };
         let live = || overrides.iter().filter_map(|effective| effective.runtime.as_ref());
         let Some(since) = live().map(|live| live.start_time()).max() else { continue };
         let targets: BTreeSet<String> = live().map(|live| live.target.to_string()).collect();

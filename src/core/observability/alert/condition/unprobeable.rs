@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::health::isolation_detector::CANARY_KEY;
-use crate::health::verdict::{FailureCause, Verdict};
+use crate::health::verdict::Verdict;
 
 /// A target is reported if its verdict stays unknown for this long plus its check interval.
 const UNKNOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -33,7 +33,9 @@ pub(super) fn unprobeable_check_conditions(
             first: None,
         });
         counts.total += 1;
-        let missing = find_local_errors(snapshot, state, now).or_else(|| find_missing_result(state, now));
+        let missing = find_local_errors(snapshot, state, now)
+            .or_else(|| find_stale_lookup(snapshot, state, now))
+            .or_else(|| find_missing_result(state, now));
         if let Some((age, cause)) = missing {
             counts.unknown += 1;
             counts.since = counts.since.min(unix_time.saturating_sub(age));
@@ -52,7 +54,7 @@ pub(super) fn unprobeable_check_conditions(
             key.cluster,
             key.node,
             first.target.spec.format_address(),
-            cause.map(|cause| format!(": {}", cause.message)).unwrap_or_default(),
+            cause.map(|cause| format!(": {cause}")).unwrap_or_default(),
             first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
         );
         Some(AlertCondition::new(
@@ -103,7 +105,7 @@ fn find_local_errors<'s>(
     snapshot: &Snapshot,
     state: &'s TargetState,
     now: Instant,
-) -> Option<(Duration, Option<&'s FailureCause>)> {
+) -> Option<(Duration, Option<&'s str>)> {
     if snapshot.isolated_since.is_some() || state.is_probed_by_peers {
         return None;
     }
@@ -112,12 +114,24 @@ fn find_local_errors<'s>(
     let since = snapshot.isolation_ended_at.map_or(errors.since, |ended_at| ended_at.max(errors.since));
     let age = now.saturating_duration_since(since);
     (age >= state.target.spec.check.interval + LOCAL_ERRORS_GRACE_PERIOD)
-        .then_some((age, Some(&errors.cause)))
+        .then_some((age, Some(&errors.cause.message)))
+}
+
+/// Returns for how long the target's hostname has not resolved, unless that makes its probes fail, and why.
+fn find_stale_lookup<'s>(
+    snapshot: &Snapshot,
+    state: &'s TargetState,
+    now: Instant,
+) -> Option<(Duration, Option<&'s str>)> {
+    let error = state.health.self_report.stale_lookup.as_ref()?;
+    let age = now.saturating_duration_since(error.since);
+    (snapshot.isolated_since.is_none() && age >= LOCAL_ERRORS_GRACE_PERIOD)
+        .then_some((age, Some(&error.message)))
 }
 
 /// Returns for how long the health has been unknown, and why. An address that other nameservers probe counts only if
 /// they have no result either.
-fn find_missing_result(state: &TargetState, now: Instant) -> Option<(Duration, Option<&FailureCause>)> {
+fn find_missing_result(state: &TargetState, now: Instant) -> Option<(Duration, Option<&str>)> {
     let (since, cause) = state.local.missing_result()?;
     let (since, cause) = match state.is_probed_by_peers {
         true if state.health.follows_other_family => (since, None),
@@ -128,12 +142,13 @@ fn find_missing_result(state: &TargetState, now: Instant) -> Option<(Duration, O
     };
 
     let age = now.saturating_duration_since(since);
-    (age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD).then_some((age, cause))
+    (age >= state.target.spec.check.interval + UNKNOWN_GRACE_PERIOD)
+        .then_some((age, cause.map(|cause| &*cause.message)))
 }
 
 struct UnknownTargets<'s> {
     unknown: usize,
     total: usize,
     since: Duration,
-    first: Option<(&'s TargetState, Option<&'s FailureCause>)>,
+    first: Option<(&'s TargetState, Option<&'s str>)>,
 }

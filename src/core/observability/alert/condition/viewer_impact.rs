@@ -11,15 +11,14 @@ use super::overridden;
 use super::{AlertKey, AlertKind, AlertLabel};
 use crate::authority::dynamic::nodes::NodeEndpoint;
 use crate::authority::impact::displaced::bypass::{BypassedClusters, find_bypassed_clusters};
-use crate::authority::plan::{ClientMapping, ServiceGroup, ServiceRoute};
+use crate::authority::plan::{ServiceGroup, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::authority::snapshot::after_cname::group_has_clients;
+use crate::authority::snapshot::after_cname::RouteClients;
 use crate::authority::snapshot::name_groups::{NameGroup, NameGroups, NamesLosingCluster};
 use crate::authority::snapshot::view::ServiceView;
 use crate::health::isolation_detector::CANARY_KEY;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::{ChoiceReason, NoClusterReason, PoolStatus, choose_cluster};
-use crate::steering::client_classes::RankedList;
 use crate::steering::rules::RuleOrder;
 use crate::topology::cluster::{ClusterId, IpFamily, Node, OverrideKind};
 
@@ -252,18 +251,22 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             || self.group_impacts()[group_index] == impact && group.candidates.iter().any(is_down)
     }
 
-    /// Returns the impact of a cluster being down. Viewers are rerouted, unless a service that uses the
+    /// Returns the impact of a cluster being down in `families`. Viewers are rerouted, unless a service that uses the
     /// cluster has no healthy node for some of them; then the worst such impact applies.
-    pub(super) fn cluster_down_impact(&self, cluster_key: &str) -> ViewerImpact {
-        let inventory = &self.snapshot.plan.inventory;
+    pub(super) fn cluster_down_impact(&self, cluster_key: &str, families: &[IpFamily]) -> ViewerImpact {
+        let plan = &self.snapshot.plan;
+        let inventory = &plan.inventory;
         let groups = self.snapshot.plan.groups.iter().zip(self.group_impacts());
         let unserved = groups.filter(|(group, impact)| {
             !impact.are_viewers_served()
+                && families.contains(&plan.pool_kinds[usize::from(group.kind)].family)
                 && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *cluster_key)
         });
         let id = inventory.find_id(cluster_key);
-        let names =
-            self.names_down().filter(|(group, _)| id.is_some_and(|id| self.has_nodes_in_cluster(group, id)));
+        let names = self.names_down().filter(|(group, _)| {
+            families.contains(&group.route.family)
+                && id.is_some_and(|id| self.has_nodes_in_cluster(group, id))
+        });
         let impacts = unserved.map(|(_, impact)| *impact).chain(names.map(|(_, impact)| impact));
         impacts.max().unwrap_or(ViewerImpact::Rerouted)
     }
@@ -326,7 +329,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
                 self.node_down_impact(cluster, label(AlertLabel::Node)).max(self.bypass_impact(cluster))
             }
             AlertKind::ClusterDown | AlertKind::ClusterShort => {
-                self.cluster_down_impact(label(AlertLabel::Cluster))
+                self.cluster_down_impact(label(AlertLabel::Cluster), &IpFamily::ALL)
             }
             AlertKind::NodePartlyFailing | AlertKind::SegmentsDiffer => ViewerImpact::MaybeErrors,
             AlertKind::ClusterHeldBack | AlertKind::ClusterLimited => {
@@ -423,7 +426,7 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
         }
     }
     let group_impact = |(group, services): (&ServiceGroup, Vec<ServiceView<'_>>)| {
-        if !group_has_clients(plan, group, &snapshot.pools) {
+        if group.cname_group.is_some() && services.iter().all(|service| service.clients().next().is_none()) {
             return ViewerImpact::Unaffected;
         }
 
@@ -465,47 +468,41 @@ fn dynamic_names_impact(snapshot: &Snapshot, group: &NameGroup) -> Option<Viewer
 /// `services` must have the same ranked lists, and the same nodes and health checks in each cluster.
 fn outage_impact(services: &[ServiceView<'_>]) -> Option<ViewerImpact> {
     let first = services.first()?;
-    let snapshot = first.snapshot;
-    let pool = |id: ClusterId| first.cluster_state(&snapshot.pools, id).pool;
-    let lists = &snapshot.plan.map(first.route.map).policy_map.lists;
+    let pools = &first.snapshot.pools;
+    let pool = |id: ClusterId| first.cluster_state(pools, id).pool;
 
-    let list_impact = |(list, group_index): (&RankedList, u32)| {
-        let placement = ClientMapping {
-            list,
-            list_index: group_index,
-            slot: 0,
-            node_slot: 0,
-            scope_len: 0,
-            prefix_len: 0,
-        };
-        let impacts = services.iter().filter_map(|service| {
-            Some(match service.choose_cluster_in_pools(&snapshot.pools, &placement) {
-                // These viewers never had this family.
-                Err(NoClusterReason::FamilyDown)
-                    if !list.clusters.iter().any(|id| service.has_nodes(*id)) =>
-                {
-                    return None;
-                }
-                Err(NoClusterReason::AllDown) => ViewerImpact::Unanswered,
-                Ok(choice) if choice.reason == ChoiceReason::Fallback => ViewerImpact::Rerouted,
-                Ok(choice) if choice.reason == ChoiceReason::ServeAll => ViewerImpact::DownNodes,
-                // The only other case is a CNAME, which points to a cluster where the other family works.
-                Ok(_) | Err(NoClusterReason::FamilyDown) => {
-                    ViewerImpact::for_family_outage(service.route.family)
-                }
-            })
-        });
-        impacts.max()
-    };
+    let mut worst = None;
+    let mut are_some_served = false;
+    for clients in services.iter().flat_map(|service| service.clients()) {
+        let (list, _) = clients.list;
+        let has_usable_cluster = choose_cluster(&list.clusters, 0, 0, pool).is_some()
+            || clients.cname_cluster.is_some_and(|id| pool(id).status == PoolStatus::Up);
+        are_some_served |= has_usable_cluster;
+        if !has_usable_cluster {
+            worst = worst.max(unserved_impact(&clients));
+        }
+    }
 
-    let unserved = || {
-        first.lists_with_clients().filter(|(list, _)| choose_cluster(&list.clusters, 0, 0, pool).is_none())
-    };
-    Some(match unserved().filter_map(list_impact).max()? {
+    Some(match worst? {
         // Other clusters are up, but rules keep these viewers away from them.
-        ViewerImpact::DownNodes if unserved().count() < lists.len() => ViewerImpact::SomeDownNodes,
-        ViewerImpact::Unanswered if unserved().count() < lists.len() => ViewerImpact::SomeUnanswered,
+        ViewerImpact::DownNodes if are_some_served => ViewerImpact::SomeDownNodes,
+        ViewerImpact::Unanswered if are_some_served => ViewerImpact::SomeUnanswered,
         impact => impact,
+    })
+}
+
+/// Returns `None` if the `clients`, who have no usable cluster, never had the route's address family.
+fn unserved_impact(clients: &RouteClients<'_>) -> Option<ViewerImpact> {
+    let RouteClients { service, list: (list, _), .. } = *clients;
+    Some(match clients.choose_cluster_in_pools(&service.snapshot.pools, clients.first_slot()) {
+        Err(NoClusterReason::FamilyDown) if !list.clusters.iter().any(|id| service.has_nodes(*id)) => {
+            return None;
+        }
+        Err(NoClusterReason::AllDown) => ViewerImpact::Unanswered,
+        Ok(choice) if choice.reason == ChoiceReason::Fallback => ViewerImpact::Rerouted,
+        Ok(choice) if choice.reason == ChoiceReason::ServeAll => ViewerImpact::DownNodes,
+        // The only other case is a CNAME, which points to a cluster where the other family works.
+        Ok(_) | Err(NoClusterReason::FamilyDown) => ViewerImpact::for_family_outage(service.route.family),
     })
 }
 

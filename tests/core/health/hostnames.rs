@@ -1,0 +1,96 @@
+//! Tests the health of a target that has a hostname with several addresses, in virtual time.
+
+use std::time::{Duration, Instant};
+
+use steerdns_core::health::lookup_failure::LookupError;
+use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::scheduler::{ProbeScheduler, SchedulerAction};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
+use steerdns_core::observability::alert::condition::AlertKind;
+
+use crate::alerts::alert_conditions::{active_conditions, config_files};
+use crate::support::sim_server::SimServer;
+
+fn start_server() -> SimServer {
+    let clusters = r#"
+        check.edge = { kind = "tcp", port = 80, interval = "500ms", timeout = "2s", rise = 10 }
+        policy.everywhere.clusters = ["sin", "cdn"]
+        cluster.sin = { place = [1.35, 103.82], check = "edge", node.sin-1 = ["192.0.2.11"] }
+        cluster.cdn = { target = "play.cdn.example.net", check = "edge" }
+    "#;
+    SimServer::start(&config_files(clusters)).unwrap()
+}
+
+/// Probes the CDN for a minute, and returns the seconds in which it was down. `is_silent` gets the second and the turn.
+fn find_down_seconds(is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
+    let mut list = start_server().publisher().build_probe_list();
+    list.targets.retain(|entry| entry.spec.named_host.is_some());
+    let start = Instant::now();
+    let mut scheduler = ProbeScheduler::new(start);
+    scheduler.set_targets(&list, start, &mut Vec::new());
+
+    let mut running: Vec<(Instant, _, _)> = Vec::new();
+    let mut down = Vec::new();
+    for now in (0..6000).map(|step| start + step * Duration::from_millis(10)) {
+        let second = (now - start).as_secs();
+        let mut actions = Vec::new();
+        for (_, probe, result) in running.extract_if(.., |(ends_at, ..)| *ends_at <= now) {
+            scheduler.complete_probe(probe, result, now, &mut actions);
+        }
+        scheduler.tick(now, &mut actions);
+
+        for action in actions {
+            let SchedulerAction::Start { probe, timeout, turn, .. } = action else { continue };
+            let latency = Duration::from_millis(20);
+            running.push(match is_silent(second, turn) {
+                true => {
+                    (now + timeout, probe, ProbeResult::Failed(FailureCause::new("connect", "timed out")))
+                }
+                false => (now + latency, probe, ProbeResult::Succeeded(latency)),
+            });
+        }
+        if scheduler.tracker(&list.targets[0].spec).unwrap().verdict() == Verdict::Down {
+            down.push(second);
+        }
+    }
+    down.dedup();
+    down
+}
+
+#[test]
+fn one_silent_address_does_not_remove_a_cdn() {
+    for count in 2..=4 {
+        for silent in 0..count {
+            let down = find_down_seconds(|second, turn| second >= 10 && turn % count == silent);
+            assert_eq!(down, [0_u64; 0], "address {silent} of {count}");
+        }
+    }
+}
+
+#[test]
+fn cdn_fails_with_all_of_its_addresses_and_returns_without_one() {
+    for count in 2..=4 {
+        let down =
+            find_down_seconds(|second, turn| (10..20).contains(&second) || second >= 20 && turn % count == 0);
+        assert!(down[0] <= 13 && down[down.len() - 1] <= 31, "{count} addresses: {down:?}");
+    }
+}
+
+#[test]
+fn failed_resolver_is_reported_after_15_seconds() {
+    let mut sim = start_server();
+    sim.bring_all_up();
+    let cdn = sim.select_targets("cdn", None).remove(0);
+    let error = LookupError { since: sim.now, message: "cannot resolve `play.cdn.example.net.`".into() };
+    sim.record_detail(&cdn, ProbeDetail::StaleLookup(Some(error)));
+    sim.advance(Duration::from_secs(14));
+    assert!(active_conditions(&sim).is_empty());
+
+    sim.advance(Duration::from_secs(1));
+    let [alert] = &active_conditions(&sim)[..] else { panic!("expected one alert") };
+    assert!(alert.identity.kind == AlertKind::CheckBlind && alert.summary.contains("cannot resolve"));
+
+    sim.record_detail(&cdn, ProbeDetail::StaleLookup(None));
+    sim.advance(Duration::from_secs(1));
+    assert!(active_conditions(&sim).is_empty());
+}
