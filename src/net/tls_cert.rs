@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
@@ -21,34 +21,67 @@ use steerdns_core::base::lock::lock_ignore_poison;
 /// The current TLS certificate and the files that it is loaded from.
 pub struct CertResolver {
     paths: [PathBuf; 2],
-    /// The contents of the files when they were last read.
-    last_contents: Mutex<[Vec<u8>; 2]>,
+    files: Mutex<FileState>,
     /// The current certificate. `None` until the files hold a valid one; all handshakes fail until then.
     current: ArcSwapOption<CertifiedKey>,
+}
+
+#[derive(Default)]
+struct FileState {
+    /// The contents of the files when they were last read.
+    contents: [Vec<u8>; 2],
+    /// How often they have been read.
+    read_count: u64,
+    parse_error: Option<String>,
+    /// Since when and why the files have been unusable.
+    error: Option<(Instant, String)>,
+}
+
+impl FileState {
+    fn set_error(&mut self, message: Option<String>) {
+        let since = self.error.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        self.error = message.map(|message| (since, message));
+    }
 }
 
 impl CertResolver {
     /// The PEM files are not read until [`CertResolver::reload_if_changed`] is called.
     pub fn new(certificate: PathBuf, key: PathBuf) -> CertResolver {
-        CertResolver {
-            paths: [certificate, key],
-            last_contents: Mutex::default(),
-            current: ArcSwapOption::empty(),
-        }
+        CertResolver { paths: [certificate, key], files: Mutex::default(), current: ArcSwapOption::empty() }
     }
 
     /// Returns whether a new certificate was loaded. After an error, the previous one stays in use. Invalid
     /// contents are reported only once, until the files change.
     pub fn reload_if_changed(&self) -> Result<bool, String> {
-        let contents = read_pem_files(&self.paths)?;
-        let mut last_contents = lock_ignore_poison(&self.last_contents);
-        if *last_contents == contents {
-            return Ok(false);
+        let contents = read_pem_files(&self.paths);
+        let mut files = lock_ignore_poison(&self.files);
+        let contents = contents.inspect_err(|error| {
+            // Only the first read has the privileges of a start, so a restart can still use files that no other read could.
+            let needs_privileges =
+                files.read_count == 1 && self.paths.iter().all(|path| path.try_exists().unwrap_or(true));
+            if !needs_privileges {
+                files.set_error(Some(error.clone()));
+            }
+        })?;
+
+        files.read_count += 1;
+        let certified = (files.contents != contents).then(|| parse_certified_key(&self.paths, &contents));
+        if let Some(certified) = &certified {
+            files.parse_error = certified.as_ref().err().cloned();
         }
-        let certified = parse_certified_key(&self.paths, &contents);
-        *last_contents = contents;
+        let parse_error = files.parse_error.clone();
+        files.set_error(parse_error);
+        files.contents = contents;
+
+        let Some(certified) = certified else { return Ok(false) };
         self.current.store(Some(Arc::new(certified?)));
         Ok(true)
+    }
+
+    /// Returns for how long and why the files have been unusable, even if an earlier certificate is still in use.
+    pub fn file_error(&self) -> Option<(Duration, String)> {
+        let files = lock_ignore_poison(&self.files);
+        files.error.as_ref().map(|(since, message)| (since.elapsed(), message.clone()))
     }
 
     pub fn remaining_validity(&self) -> Duration {

@@ -438,3 +438,24 @@ fn encode_base64url(bytes: &[u8]) -> String {
     use base64::Engine;
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
+
+#[test]
+fn unusable_certificate_files_are_a_problem_until_they_are_repaired() {
+    let (fixture, _server, _) = start_encrypted_server("");
+    let wait_for_problem = |is_expected: bool| {
+        let started = std::time::Instant::now();
+        loop {
+            let output = crate::support::server_process::run_steerdns(&["status"], &fixture.config_path());
+            if String::from_utf8_lossy(&output.stdout).contains("files are unusable") == is_expected {
+                return started.elapsed();
+            }
+            assert!(started.elapsed() < Duration::from_secs(120), "{output:?}");
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    };
+
+    fixture.write_file("key.pem", &rcgen::KeyPair::generate().unwrap().serialize_pem());
+    assert!(wait_for_problem(true) > Duration::from_secs(5), "a renewal gets time to replace both files");
+    write_certificate(&fixture);
+    wait_for_problem(false);
+}

@@ -16,8 +16,8 @@ use steerdns_config::server::ServerConfig;
 use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_count;
 use steerdns_core::base::time::format_rfc3339;
-use steerdns_core::observability::alert::condition::evaluate::stale_measurement_conditions;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
+use steerdns_core::observability::alert::condition::measurements::stale_table_conditions;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns_io::load::lint_conntrack::lint_conntrack_limit;
@@ -195,8 +195,7 @@ fn check_xdp(server: &ServerConfig) -> Option<Diagnostic> {
 /// Warns about each RTT table that is older than `[alert] measurements_age`. One cluster's old log does not count,
 /// because the cluster may be down, and the change that retires it must pass.
 fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
-    let old =
-        stale_measurement_conditions(&loaded.plan, |_| false, loaded.alerts.max_measurement_age, unix_now());
+    let old = stale_table_conditions(&loaded.plan, loaded.alerts.max_measurement_age, unix_now());
     let warning =
         |message: String| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };
     let hint = "run `steerdns learn` with newer logs, or increase `[alert] measurements_age`";

@@ -17,7 +17,7 @@ use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::dns::zone::record_index::RrSetIndex;
 use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::steering::rules::PolicyId;
-use steerdns_core::steering::service::{AllDownAction, Ipv6Mode, Service};
+use steerdns_core::steering::service::{AllDownAction, Service};
 use steerdns_core::steering::svcb_srv::BindingRecords;
 use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 
@@ -53,7 +53,7 @@ impl ResolvedService<'_> {
             answers: self.raw.answers,
             spread_answers: self.raw.spread_answers,
             all_down: self.all_down?,
-            ipv6: self.raw.ipv6.unwrap_or(Ipv6Mode::Far),
+            ipv6: self.raw.ipv6,
             sticky: self.raw.sticky,
             failback: self.raw.failback,
             demand: self.raw.demand,

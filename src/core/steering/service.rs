@@ -32,7 +32,8 @@ pub struct Service {
     /// What the service answers when all nodes in the ranked list are down.
     pub all_down: AllDownAction,
     /// What IPv6 clients get if some clusters of the policy lack IPv6.
-    pub ipv6: Ipv6Mode,
+    /// `None` acts like `Far`, but expects all clusters to have IPv6, or none.
+    pub ipv6: Option<Ipv6Mode>,
     /// Whether a resolver without ECS gets the same addresses each time; default false.
     pub sticky: bool,
     /// How clients return to a cluster that failed completely; defaults to the cluster's setting.

@@ -10,7 +10,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::metrics::{Exposition, MetricKind};
 use steerdns_core::observability::alert::condition::AlertCondition;
 use steerdns_core::observability::alert::condition::inventory::{
-    add_retention_conditions, unusable_inventory_condition,
+    add_node_list_conditions, unusable_inventory_condition,
 };
 use steerdns_core::observability::status::InventoryStatus;
 use steerdns_core::topology::cluster::{Cluster, NodeOrigin};
@@ -90,7 +90,7 @@ impl InventoryStats {
             Some(unusable_inventory_condition(cluster, message, *since))
         });
         let mut conditions: Vec<_> = conditions.collect();
-        add_retention_conditions(&mut conditions, snapshot, now, unix_time);
+        add_node_list_conditions(&mut conditions, snapshot, now, unix_time);
         conditions
     }
 

@@ -16,7 +16,7 @@ use steerdns_core::health::quality::QualityMonitor;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
-use steerdns_core::observability::alert::condition::inventory::add_retention_conditions;
+use steerdns_core::observability::alert::condition::inventory::add_node_list_conditions;
 use steerdns_core::observability::status::{DrainInputs, DrainTracker};
 use steerdns_core::topology::cluster::{Cluster, NodeOrigin};
 use steerdns_core::topology::discovery::DiscoverySource;
@@ -526,7 +526,7 @@ fn outage_alerts_if_the_inventory_detects_it_before_the_health_checks_do() {
 fn retention_for_longer_than_the_drain_time_raises_a_warning() {
     let warnings = |sim: &SimServer| {
         let mut conditions = Vec::new();
-        add_retention_conditions(&mut conditions, &sim.snapshot, sim.now, Duration::ZERO);
+        add_node_list_conditions(&mut conditions, &sim.snapshot, sim.now, Duration::ZERO);
         conditions.iter().map(|condition| condition.identity.kind).collect::<Vec<_>>()
     };
     let mut sim = start_with_ten_nodes();

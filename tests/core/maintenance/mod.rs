@@ -7,5 +7,6 @@ mod edits;
 mod eviction;
 mod inventory;
 mod renames;
+mod replaced_nodes;
 mod scheduled_overrides;
 mod starting_nodes;

@@ -57,7 +57,7 @@ impl Plan {
                 AllDownAction::ServFail => json!("servfail"),
                 AllDownAction::Fallback(id) => json!({ "fallback": &*self.inventory.cluster(id).key }),
             },
-            "ipv6": match service.ipv6 { Ipv6Mode::Far => "far", Ipv6Mode::Off => "off" },
+            "ipv6": if service.ipv6 == Some(Ipv6Mode::Off) { "off" } else { "far" },
             "sticky": service.sticky,
             "failback": service.failback.keyword(),
             "demand": service.demand,

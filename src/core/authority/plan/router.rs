@@ -37,7 +37,7 @@ fn map_spec_for_service(
     policies: &[Policy],
     inventory: &Inventory,
 ) -> Option<MapSpec> {
-    if family == IpFamily::V6 && service.ipv6 == Ipv6Mode::Off {
+    if family == IpFamily::V6 && service.ipv6 == Some(Ipv6Mode::Off) {
         return None;
     }
     let policy = &policies[usize::from(service.policy.0)];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::health::overrides::RuntimeOverride;
+use crate::topology::cluster::IpFamily;
 
 /// What readiness, alerts, evictions and the fleet need to know about the inventories.
 #[derive(Clone, Debug, Default)]
@@ -14,8 +15,20 @@ pub struct InventoryState {
     pub is_loading: bool,
     /// Since when each cluster has had retained nodes, by cluster key.
     pub retained_since: BTreeMap<Arc<str>, Instant>,
+    pub(crate) unstarted_pools: BTreeMap<PoolKey, UnstartedPool>,
     /// The addresses of the delisted nodes that were recently removed because they failed, and when.
     pub failed_addresses: BTreeMap<IpAddr, Instant>,
     /// The fleet-wide overrides that have ended here with their machine, until the fleet has cleared them.
     pub ended_overrides: Vec<Arc<RuntimeOverride>>,
+}
+
+/// The keys of a cluster and a health check, and an address family.
+pub(crate) type PoolKey = (Arc<str>, Arc<str>, IpFamily);
+
+/// A pool that is out of rotation, and has nodes that are still starting.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnstartedPool {
+    pub since: Instant,
+    /// Whether the pool was in rotation until `since`. Otherwise the cluster may be starting from zero.
+    pub was_up: bool,
 }

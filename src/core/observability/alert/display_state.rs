@@ -78,6 +78,8 @@ impl DisplayState {
             Some(OverrideKind::Up) => DisplayState::Up,
             None if addresses.iter().all(|state| *state == DisplayState::Down) => DisplayState::Down,
             None if has_any(DisplayState::Down) => DisplayState::PartlyDown,
+            // The node is in rotation for some services or addresses.
+            None if has_any(DisplayState::Starting) && has_any(DisplayState::Up) => DisplayState::PartlyDown,
             None if has_any(DisplayState::Suspect) => DisplayState::Suspect,
             None if has_any(DisplayState::Starting) => DisplayState::Starting,
             None if has_any(DisplayState::Unknown) => DisplayState::Unknown,

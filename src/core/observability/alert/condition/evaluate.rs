@@ -18,9 +18,9 @@ use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::{
     AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
-use crate::authority::plan::{Plan, ServiceGroup};
+use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::base::text::{format_and_more, format_and_others, format_coarse_time_span};
+use crate::base::text::{format_and_more, format_and_others};
 use crate::base::time::format_date;
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
@@ -30,7 +30,6 @@ use crate::observability::alert::text::outage::{
 };
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
-use crate::steering::rules::LearnedTableMetadata;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,45 +199,6 @@ pub fn stale_database_conditions(
         )
     };
     stale.map(condition).collect()
-}
-
-/// Returns a condition for each RTT table whose newest measurement is older than `max_age`, overall or for a cluster that
-/// `is_in_rotation`. Skips tables without a date.
-pub fn stale_measurement_conditions(
-    plan: &Plan,
-    is_in_rotation: impl Fn(ClusterId) -> bool,
-    max_age: Duration,
-    unix_time: Duration,
-) -> Vec<AlertCondition> {
-    let tables = plan.policies.iter().filter_map(|policy| policy.learned_table.as_deref());
-    let tables: BTreeMap<&Arc<str>, &LearnedTableMetadata> =
-        tables.map(|table| (&table.file, table)).collect();
-
-    let mut conditions = Vec::new();
-    for (file, table) in tables {
-        let clusters = table.stale_clusters.iter().filter(|(id, _)| is_in_rotation(*id));
-        let (cluster, measured_until) = match clusters.min_by_key(|(_, until)| *until) {
-            Some((id, until)) if unix_time.saturating_sub(table.measured_until) <= max_age => {
-                (format!(" of cluster {}", plan.inventory.cluster(*id).key), *until)
-            }
-            _ => (String::new(), table.measured_until),
-        };
-
-        let age = unix_time.saturating_sub(measured_until);
-        if age > max_age {
-            let labels = vec![(AlertLabel::File, Arc::clone(file))];
-            let summary = format!(
-                "RTT table {file} is out of date: the newest measurement{cluster} is {} old",
-                format_coarse_time_span(age)
-            );
-            conditions.push(AlertCondition::new(
-                AlertKey { kind: AlertKind::MeasurementsTooOld, labels },
-                sanitize_line(&summary),
-                measured_until.saturating_add(max_age),
-            ));
-        }
-    }
-    conditions
 }
 
 /// Returns `None` if `lag` is small enough that a failed node is still removed within one TTL.

@@ -46,6 +46,23 @@ const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// A certificate with a lifetime under four weeks is reported in its last quarter. Some are valid for six
 /// days and are renewed halfway through.
 const CERTIFICATE_LIFETIME_DIVISOR: u32 = 4;
+const CERTIFICATE_RENEWAL_TIME: Duration = Duration::from_secs(10);
+
+/// Returns `None` at first, because a renewal replaces the certificate and its key one after the other.
+pub fn unusable_certificate_files_condition(
+    age: Duration,
+    error: &str,
+    now: Duration,
+) -> Option<AlertCondition> {
+    let summary = format!("the `[https]` files are unusable, so TLS would fail after a restart: {error}");
+    (age >= CERTIFICATE_RENEWAL_TIME).then(|| {
+        AlertCondition::server_wide(
+            AlertKind::ListenerCertificate,
+            sanitize_line(&summary),
+            now.saturating_sub(age),
+        )
+    })
+}
 
 /// `remaining` is the time until this server's `[https]` certificate expires, and `lifetime` is its total
 /// validity period.

@@ -16,6 +16,7 @@ pub mod large_removal;
 mod limited;
 pub mod listeners;
 pub mod masked;
+pub mod measurements;
 pub(super) mod names;
 pub(crate) mod node_health;
 mod overloaded;
@@ -152,7 +153,7 @@ alert_kinds! {
     ProbesBehind: Warning, Server;
     /// This server cannot probe some targets of a check or some canaries, or gets no load reports from a cluster that should send them.
     CheckBlind: Warning, Server, ["clusters", "without load reports", "reporting again"];
-    /// Dynamic names have IPv6 in only some of their clusters, and `ipv6` is not set.
+    /// Dynamic names, or services with an inventory, have IPv6 in only some of their clusters, and `ipv6` is not set.
     Ipv6Incomplete: Info, Fleet;
     /// A certificate expires within two days, or has expired.
     CertificateLastDays: Critical, Fleet, ["nodes", "very close to certificate expiry", "renewed"];
@@ -175,7 +176,7 @@ alert_kinds! {
     MeasurementsTooOld: Warning, Fleet;
     /// A GeoIP database, geofeed or RTT table has become unusable. Its last good contents stay in use.
     SourceUnusable: Warning, Server;
-    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid, or has long had no working node.
+    /// A cluster's inventory is unreachable, or its list of nodes is oversized or invalid, or has too few working nodes.
     InventoryUnusable: Warning, Server;
     /// An eviction hook failed, so a node that is out of rotation may still have clients.
     EvictionFailed: Warning, Server;

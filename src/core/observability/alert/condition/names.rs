@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::viewer_impact::ViewerImpactAnalyzer;
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::plan::ServiceGroup;
+use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::name_groups::{NameGroup, first_name_and_remainder};
 use crate::base::text::format_and_others;
 use crate::dns::wire::name::Name;
-use crate::topology::cluster::IpFamily;
+use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// Returns an alert condition for each zone and address family with names that leave some clients without a
 /// healthy address. Configured services count only if no `ClusterDown` alert reports the outage of their group,
@@ -77,9 +77,9 @@ impl DownNames<'_> {
     }
 }
 
-/// Returns an alert condition for each dynamic (RFC 2136) zone with names that have IPv6 addresses in only
-/// some of their clusters, which may send dual-stack clients to a distant cluster. Skips names whose `ipv6`
-/// setting says how to handle that.
+/// Returns an alert condition for each zone with names that have IPv6 addresses in only some of their clusters, which
+/// may send dual-stack clients to a distant cluster. Skips names whose `ipv6` setting says how to handle that.
+/// `steerdns check` rejects this for configured nodes, so the cause is a dynamic update or an inventory.
 pub(super) fn incomplete_ipv6_conditions(
     snapshot: &Snapshot,
     analyzer: &ViewerImpactAnalyzer<'_>,
@@ -99,19 +99,65 @@ pub(super) fn incomplete_ipv6_conditions(
             by_zone.entry(group.route.zone).or_default().push(group);
         }
     }
-    let condition = |(zone, groups): (u32, Vec<&NameGroup>)| {
-        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
+
+    let mut summaries = describe_inventories_without_ipv6(&snapshot.plan);
+    for (zone, groups) in by_zone {
         let (names, verb) = format_names_subject(groups);
-        AlertCondition::new(
-            AlertKey { kind: AlertKind::Ipv6Incomplete, labels: vec![(AlertLabel::Zone, origin.into())] },
-            sanitize_line(&format!(
-                "{names} {verb} IPv6 addresses in only some clusters, so dual-stack clients may be routed to \
-                 a distant cluster; set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
-            )),
-            unix_time,
-        )
+        let summary = format!(
+            "{names} {verb} IPv6 addresses in only some clusters, so dual-stack clients may be routed to a distant \
+             cluster; set `ipv6` to \"off\" or \"far\" in `[dynamic.service]`"
+        );
+        summaries.insert(zone, summary);
+    }
+
+    let condition = |(zone, summary): (u32, String)| {
+        let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
+        let identity =
+            AlertKey { kind: AlertKind::Ipv6Incomplete, labels: vec![(AlertLabel::Zone, origin.into())] };
+        AlertCondition::new(identity, sanitize_line(&summary), unix_time)
     };
-    by_zone.into_iter().map(condition).collect()
+    summaries.into_iter().map(condition).collect()
+}
+
+/// Returns a summary of the first affected service of each zone.
+fn describe_inventories_without_ipv6(plan: &Plan) -> BTreeMap<u32, String> {
+    let lists_family = |id: ClusterId, family| {
+        plan.inventory.cluster(id).members(family).any(|(node, _)| !node.origin.is_delisted())
+    };
+    let inventories = plan.inventory.ids().filter(|id| plan.inventory.cluster(*id).discovery.is_some());
+    let ipv4_only: Vec<ClusterId> = inventories
+        .filter(|id| lists_family(*id, IpFamily::V4) && !lists_family(*id, IpFamily::V6))
+        .collect();
+
+    let mut summaries = BTreeMap::new();
+    if ipv4_only.is_empty() {
+        return summaries;
+    }
+
+    for route in plan.routes.iter().filter(|route| route.family == IpFamily::V6 && route.is_serving()) {
+        let service = plan.service(route.service);
+        if service.ipv6.is_some()
+            || plan.dynamic_config(route.zone).is_some()
+            || summaries.contains_key(&route.zone)
+        {
+            continue;
+        }
+
+        let candidates = &plan.map(route.map).candidates;
+        let lacking: Vec<&ClusterId> = candidates.iter().filter(|id| ipv4_only.contains(id)).collect();
+        if let Some(first) = lacking.first()
+            && candidates.iter().any(|id| lists_family(*id, IpFamily::V6))
+        {
+            let summary = format!(
+                "the inventory lists no IPv6 address for cluster {}, so dual-stack clients of {} may be routed to a \
+                 distant cluster; add the addresses, or set `ipv6` to \"off\" or \"far\"",
+                format_and_others(&plan.inventory.cluster(**first).key, lacking.len() - 1, "cluster"),
+                service.owner.to_string().trim_end_matches('.')
+            );
+            summaries.insert(route.zone, summary);
+        }
+    }
+    summaries
 }
 
 /// Returns a subject such as "app.example.com and 2 other names", and the matching verb, "has" or "have".

@@ -371,8 +371,11 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::InventoryUnusable => {
                 let inventory = &self.snapshot.plan.inventory;
                 let cluster = inventory.find_id(label(AlertLabel::Cluster)).map(|id| inventory.cluster(id));
+                let mut unstarted = self.snapshot.inventories.unstarted_pools.keys();
                 if cluster.is_some_and(|cluster| cluster.nodes.is_empty()) {
                     ViewerImpact::MaybeRerouted
+                } else if unstarted.any(|(key, ..)| **key == *label(AlertLabel::Cluster)) {
+                    self.bypass_impact(label(AlertLabel::Cluster))
                 } else {
                     ViewerImpact::Unaffected
                 }
