@@ -264,7 +264,7 @@ class RttJob(unittest.TestCase):
         self.sin_log.with_name("rtt.log.2.xz").write_bytes(b"\xfd7zXZ\0")
         self.fra_log.with_name("haproxy.log.1.gz.1.gz").write_bytes(gzip.compress(gzip.compress(self.fra_log.read_bytes())))
         output = self.run_job(0)
-        self.assertRegex(output, r"warning: .*sin-1.*rtt\.log\.2\.xz")
+        self.assertRegex(output, f"warning: .*`sin-1:{re.escape(str(self.sin_log))}.2.xz`.*gzip")
         self.assertRegex(output, r"warning: .*fra-1.*haproxy\.log\.1\.gz\.1\.gz")
         self.assert_countries({"SG", "DE"})
 
@@ -420,6 +420,22 @@ class RttJob(unittest.TestCase):
         log_views(self.sin_log, "sin", "MY")
         self.assert_errors(self.run_job(1), "no active commit is known")
         self.assert_clusters(both, both)
+        self.assert_countries({"SG", "MY", "DE"})
+
+    def test_active_commit_that_only_the_nameservers_can_load_stops_no_table(self) -> None:
+        self.use_repository(FILES)
+        self.start_nameserver("localhost", "127.0.0.1:0")
+        self.run_job(0)
+
+        prefixes = self.root / "prefixes.txt"
+        write(prefixes, "18.1.0.0/16\n")
+        rule = f"\n[[policy.office.rule]]\nfrom.prefix_file = '{prefixes}'\nprefer = ['sin']\n"
+        self.commit({"zones/clusters.toml": FILES["zones/clusters.toml"] + rule})
+        self.control("localhost", "reload")
+        prefixes.unlink()
+
+        log_views(self.sin_log, "sin", "MY")
+        self.assert_errors(self.run_job(1), "from the active commit")
         self.assert_countries({"SG", "MY", "DE"})
 
     def test_commit_from_another_repository_is_ignored(self) -> None:

@@ -209,7 +209,7 @@ impl LogScanner<'_> {
         self.wrong_kind = match FileKind::detect(&buffer) {
             Some(FileKind::Archive(format)) => {
                 let message = format!(
-                    "the file is compressed or archived; pipe `{} FILE` into `steerdns learn -`",
+                    "the file is compressed or archived; compress logs once with gzip, or pipe `{} FILE` into `steerdns learn -`",
                     format.extract_command()
                 );
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
