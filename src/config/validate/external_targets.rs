@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::{ResolvedService, format_service_name};
-use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::diagnostic::{Diagnostic, SourceSpan, has_errors};
 use crate::zonefile::rdata::type_mnemonic;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
@@ -118,6 +118,11 @@ pub(super) fn note_unprobed_names(
     services: &[ResolvedService<'_>],
     diagnostics: &mut Vec<Diagnostic>,
 ) {
+    // A cluster may be external only by mistake.
+    if has_errors(diagnostics) {
+        return;
+    }
+
     for id in inventory.ids().filter(|id| inventory.cluster(*id).is_external()) {
         let cluster = inventory.cluster(id);
         let mut users = services.iter().filter(|service| {

@@ -27,6 +27,7 @@ const NETWORKS: [&str; 3] = ["18.1.0.0/24", "18.2.0.0/24", "18.3.0.0/24"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
     Healthy,
+    Cdn,
     Unhealthy,
     NoData,
     ServFail,
@@ -83,7 +84,7 @@ fn resolve(sim: &SimServer, down: &BTreeSet<IpAddr>, network: &str, family: IpFa
     let alias = response.answers().iter().find_map(|record| Some(record.split_once(" CNAME ")?.1.to_owned()));
     if alias.as_deref() == Some(CDN_TARGET) {
         let is_down = down.contains(&sim.select_targets("cdn", None)[0].spec.key.address);
-        return if is_down { Outcome::Unhealthy } else { Outcome::Healthy };
+        return if is_down { Outcome::Unhealthy } else { Outcome::Cdn };
     }
     if let Some(alias) = alias {
         response = query(&alias);
@@ -112,11 +113,12 @@ fn reports_unhealthy_nodes(sim: &SimServer) -> bool {
 fn find_false_claim(sim: &SimServer, down: &BTreeSet<IpAddr>, healthy: &[[Outcome; 3]; 2]) -> Option<String> {
     let outcomes = IpFamily::ALL.map(|family| collect_outcomes(sim, down, family));
     let has_unhealthy = outcomes.as_flattened().contains(&Outcome::Unhealthy);
+    let changes = |family: usize| healthy[family].into_iter().zip(outcomes[family]);
     let is_stranded = |family: usize| {
-        (0..3).any(|index| {
-            outcomes[family][index] != Outcome::Healthy && healthy[family][index] != Outcome::NoData
-        }) || outcomes[family].contains(&Outcome::NoData) && outcomes[family] != healthy[family]
+        changes(family).any(|(before, now)| before != Outcome::NoData && now >= Outcome::Unhealthy)
     };
+    // Nobody knows whether the CDN has IPv6.
+    let may_have_lost_ipv6 = changes(1).any(|change| change == (Outcome::Cdn, Outcome::NoData));
 
     if reports_unhealthy_nodes(sim) != has_unhealthy {
         return Some(format!("the report is wrong about unhealthy nodes: {outcomes:?}"));
@@ -131,8 +133,9 @@ fn find_false_claim(sim: &SimServer, down: &BTreeSet<IpAddr>, healthy: &[[Outcom
     problems.retain(|problem| problem.alert != AlertKind::VantageInDoubt.name());
     let impact = problems.iter().map(|problem| problem.viewers).max().unwrap_or_default();
     let claims_unhealthy = matches!(impact, ViewerImpact::DownNodes | ViewerImpact::SomeDownNodes);
-    if impact.are_viewers_served() == (is_stranded(0) || is_stranded(1)) || claims_unhealthy && !has_unhealthy
-    {
+    let is_certain = is_stranded(0) || !may_have_lost_ipv6;
+    let is_wrong = is_certain && impact.are_viewers_served() == (is_stranded(0) || is_stranded(1));
+    if is_wrong || claims_unhealthy && !has_unhealthy {
         return Some(format!("the impact is {impact:?}: {outcomes:?}"));
     }
 

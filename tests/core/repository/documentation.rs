@@ -260,6 +260,12 @@ fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
             if let Some((_, service)) = tables.iter().find(|(header, _)| header.starts_with("service.")) {
                 let keys = service.lines().skip(1).filter(|line| !line.starts_with("check ="));
                 service_keys = keys.collect::<Vec<_>>().join("\n");
+            } else if let Some(next) = blocks.get(index + 1)
+                && !next.text.contains("[check.")
+                && let Some(limit) = next.text.lines().find(|line| line.starts_with("detect_within"))
+            {
+                // The service is in a file of its own.
+                service_keys = limit.to_owned();
             }
             // The members of a composite check may be in the next example.
             if block.text.contains("\nof = ")

@@ -167,10 +167,13 @@ async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
 #[tokio::test]
 async fn name_that_does_not_resolve_fails_unless_the_resolver_is_at_fault() {
     let edge = TcpListener::bind(free_port()).await.unwrap();
+    let port = edge.local_addr().unwrap().port();
+    tokio::spawn(async move { while edge.accept().await.is_ok() {} });
+
     let mut targets = Vec::new();
     for mode in [ResolverMode::ServFailForTarget, ResolverMode::ServFail] {
         for networks in [None, Some([Prefix::parse("127.0.0.0/8").unwrap()].into())] {
-            let mut target = NamedTarget::new(edge.local_addr().unwrap().port()).await;
+            let mut target = NamedTarget::new(port).await;
             Arc::make_mut(target.spec.named_host.as_mut().unwrap()).private_networks = networks;
             assert_eq!(target.run_probe().await, "succeeded");
             target.set_resolver_mode(mode);

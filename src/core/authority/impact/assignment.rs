@@ -7,8 +7,9 @@ use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::after_cname::{RouteClients, slot_mapping};
 use crate::authority::snapshot::view::ServiceView;
-use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
+use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason, PoolStatus};
 use crate::steering::client_classes::RankedList;
+use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
 
@@ -42,7 +43,19 @@ impl ClientAssignment {
 
     /// All slots agree on whether they get a healthy cluster, so this uses only the first.
     pub(super) fn for_clients(clients: &RouteClients<'_>) -> ClientAssignment {
-        ClientAssignment::from_choice(clients.choose_cluster(clients.first_slot()))
+        ClientAssignment::from_choice(clients.choose_cluster(clients.first_slot())).with_cname_outage(clients)
+    }
+
+    /// A CNAME may lead to a cluster that works only over IPv6, where `all_down` applies to IPv4 clients.
+    pub(super) fn with_cname_outage(self, clients: &RouteClients<'_>) -> ClientAssignment {
+        let is_down = |id| clients.service.cluster_state(clients.pools(), id).pool.status == PoolStatus::Down;
+        match self {
+            ClientAssignment::Healthy(id) if is_down(id) => match clients.service.route.all_down {
+                AllDownAction::ServFail => ClientAssignment::ServFail,
+                _ => ClientAssignment::FailOpen(id),
+            },
+            other => other,
+        }
     }
 }
 

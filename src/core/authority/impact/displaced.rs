@@ -368,8 +368,8 @@ impl<'s> ListClients<'s> {
             return assignments;
         }
 
-        let mut add = |slot: u8, assignment| {
-            let assignment = match assignment {
+        let mut add = |slot: u8, assignment: ClientAssignment| {
+            let assignment = match assignment.with_cname_outage(&self.clients) {
                 // After a total outage, recovered nodes are still served as the last resort for a while.
                 ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
                     ClientAssignment::Healthy(id)

@@ -440,11 +440,12 @@ fn compute_group_impacts(snapshot: &Snapshot) -> Vec<ViewerImpact> {
     };
     let mut impacts: Vec<ViewerImpact> = plan.groups.iter().zip(services).map(group_impact).collect();
 
-    // If both families are down, the CNAME decides what clients get.
+    // If both families are down, the CNAME decides what clients get, unless its fallback lacks IPv6.
     for (index, group) in plan.groups.iter().enumerate() {
         if let Some(cname) = group.cname_group.map(usize::from)
             && snapshot.all_down[cname]
             && snapshot.all_down[index]
+            && (!impacts[cname].are_viewers_served() || impacts[index].are_viewers_served())
         {
             impacts[index] = impacts[cname];
         }
