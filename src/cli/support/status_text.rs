@@ -104,7 +104,11 @@ fn describe_problems(target: &TargetStatus) -> String {
         target.certificate_notice().map(|notice| format!("certificate {notice}")),
         target.follows_other_family.then(|| {
             let family = if target.address.contains(':') { "IPv4" } else { "IPv6" };
-            format!("cannot be probed, so it follows the node's {family} result")
+            let has_cause = target.warning.as_ref().is_some_and(|text| text.starts_with("cannot be probed"));
+            format!(
+                "{}follows the node's {family} result",
+                if has_cause { "" } else { "cannot be probed, so it " }
+            )
         }),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
@@ -163,8 +167,10 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let is_dissenting =
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
-    let dissent =
-        dissent.map(|cause| format!("down from this nameserver, but up by the fleet's vote ({cause})"));
+    let dissent = dissent.map(|cause| match target.follows_other_family {
+        true => cause.clone(),
+        false => format!("down from this nameserver, but up by the fleet's vote ({cause})"),
+    });
     let load = target.load.map(format_load);
     let clients = target.clients.map(format_client_count);
     let details: Vec<String> = [problems, dissent, load, clients].into_iter().flatten().collect();

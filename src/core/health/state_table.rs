@@ -23,6 +23,7 @@ use super::scheduler::ProbeListEntry;
 use super::state_machine::VerdictTracker;
 use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
 use super::target_status::{StoredVerdict, TargetVerdict};
+use super::unprobeable::Connectivity;
 use super::verdict::{DatedVerdict, Verdict};
 use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 use crate::topology::member_set::MemberSet;
@@ -58,10 +59,12 @@ struct HealthTableEntry {
     is_unprobeable: bool,
     /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
     has_peer_result: bool,
+    /// Since when the target had been down when a peer last had a result.
+    peer_failure_at: Option<Instant>,
     /// Whether this nameserver abstains because its verdict is [outdated](super::unprobeable), and a peer has had a
     /// result since.
     is_vote_withdrawn: bool,
-    /// Whether any nameserver has had a result for the target since this process started.
+    /// Whether any nameserver has had a result for the target since this process started, or a failure was restored.
     has_been_probed: bool,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
     followed_status: Option<DatedVerdict>,
@@ -427,7 +430,13 @@ impl HealthTable {
     /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
-        if entry.is_starting() || entry.is_vote_withdrawn || entry.status.tracker.connectivity().is_lost() {
+        let is_cut_off = match entry.status.tracker.connectivity() {
+            // The votes settle a suspicion, unless this would be the only one.
+            Connectivity::FamilySuspected => entry.is_unprobeable,
+            connectivity => connectivity.is_lost(),
+        };
+
+        if entry.is_starting() || entry.is_vote_withdrawn || is_cut_off {
             return TargetVote::default();
         }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)

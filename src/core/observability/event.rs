@@ -348,6 +348,12 @@ impl EventPayload {
             EventPayload::Isolation { network_error: Some(error), .. } => {
                 format!("{error}; using the last known health status")
             }
+            EventPayload::Isolation { family, failing_canaries, .. } if failing_canaries.total == 0 => {
+                format!(
+                    "possible network isolation: no node is reachable over {family}, so these addresses follow \
+                     their nodes' results in the other address family"
+                )
+            }
             EventPayload::Isolation {
                 family, failed_targets: targets, failing_canaries: canaries, ..
             } => {

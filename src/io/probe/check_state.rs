@@ -17,7 +17,7 @@ use steerdns_core::health::check::{CheckKind, HealthCheck, HttpVersion};
 pub struct SharedCheckState {
     tls: Option<tls::TlsConfigResult>,
     icmp_sockets: IcmpSockets,
-    command_slots: exec::CommandSlots,
+    exec_state: exec::ExecState,
     resolver: TargetResolver,
     closer: GracefulCloser,
     wrapping_key: OnceLock<WrappingKey>,
@@ -78,7 +78,7 @@ impl SharedCheckState {
         &self.icmp_sockets
     }
 
-    pub(super) fn command_slots(&self) -> &exec::CommandSlots {
-        &self.command_slots
+    pub(super) fn exec_state(&self) -> &exec::ExecState {
+        &self.exec_state
     }
 }

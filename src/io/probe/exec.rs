@@ -2,6 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
+use super::tcp::lacks_family;
 use super::{TargetProbeState, perfdata, stderr};
 use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
 use steerdns_core::health::check::ExecCheck;
@@ -27,31 +29,56 @@ const OUTPUT_LIMITS: OutputLimits =
 /// Maximum characters of stdout in a failure message when stderr follows, so that both fit.
 const SUMMARY_MAX: usize = 70;
 
-/// Limits how many of a check's commands run concurrently.
+/// The state that the commands of one check share.
 #[derive(Debug)]
-pub(super) struct CommandSlots {
-    normal: Semaphore,
-    hung: Semaphore,
+pub(super) struct ExecState {
+    slots: Semaphore,
+    hung_slots: Semaphore,
+    /// Whether a command has succeeded for an address in a family without routes, as one that asks a third party does.
+    passes_without_route: AtomicBool,
 }
 
-impl Default for CommandSlots {
-    fn default() -> CommandSlots {
-        CommandSlots { normal: Semaphore::new(MAX_CONCURRENT), hung: Semaphore::new(MAX_CONCURRENT_HUNG) }
+impl Default for ExecState {
+    fn default() -> ExecState {
+        ExecState {
+            slots: Semaphore::new(MAX_CONCURRENT),
+            hung_slots: Semaphore::new(MAX_CONCURRENT_HUNG),
+            passes_without_route: AtomicBool::new(false),
+        }
     }
 }
 
-/// Waits until `slots` admits the command. Adds any warning and load that it reports to `details`.
+impl ExecState {
+    /// Adapts the `result` for a target in an address family that this server lacks. An ordinary command, unlike a
+    /// plugin, cannot report that it has no result.
+    fn apply_missing_route(
+        &self,
+        result: Result<(), ProbeError>,
+        check: &ExecCheck,
+    ) -> Result<(), ProbeError> {
+        let needs_route = !self.passes_without_route.fetch_or(result.is_ok(), Relaxed);
+        match result {
+            Err(ProbeError::Local(message)) if needs_route => Err(ProbeError::NoRoute(message)),
+            Err(ProbeError::Target(cause)) if needs_route && !check.expected_statuses.is_empty() => {
+                Err(ProbeError::NoRoute(format!("no route to the address; command {}", cause.message).into()))
+            }
+            other => other,
+        }
+    }
+}
+
+/// Waits for a free slot. Adds any warning and load that it reports to `details`.
 pub(super) async fn probe_exec(
     spec: &ProbeSpec,
     check: &ExecCheck,
-    slots: &CommandSlots,
+    state: &ExecState,
     target_state: &TargetProbeState,
     details: &mut Vec<ProbeDetail>,
     deadline: &ProbeDeadline,
 ) -> Result<(), ProbeError> {
     let (slots, limit) = match target_state.consecutive_timeouts.load(Relaxed) >= spec.check.fall {
-        true => (&slots.hung, MAX_CONCURRENT_HUNG),
-        false => (&slots.normal, MAX_CONCURRENT),
+        true => (&state.hung_slots, MAX_CONCURRENT_HUNG),
+        false => (&state.slots, MAX_CONCURRENT),
     };
     // Without a free slot, the probe learns nothing about the target.
     let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire()).await.map_err(|_| {
@@ -85,7 +112,8 @@ pub(super) async fn probe_exec(
     if let Some(used) = perfdata::find_utilization(&perfdata::extract_perfdata(&output), &check.load_label) {
         details.push(ProbeDetail::Load { used });
     }
-    result
+
+    if lacks_family(spec.probe_addr.ip()) { state.apply_missing_route(result, check) } else { result }
 }
 
 /// Joins a failure summary and a line of stderr. Either may be empty.
@@ -202,6 +230,24 @@ mod tests {
             Err(ProbeError::Target(cause)) => cause.to_string(),
             Err(ProbeError::Local(message) | ProbeError::NoRoute(message)) => format!("local: {message}"),
         }
+    }
+
+    #[test]
+    fn missing_route_fails_no_node_unless_the_command_needs_none() {
+        let state = ExecState::default();
+        let run = |code: i32, check: ExecCheck| {
+            state.apply_missing_route(
+                evaluate_exit_status(ExitStatus::from_raw(code << 8), "", &check),
+                &check,
+            )
+        };
+        assert!(matches!(run(7, check(false, &[0])), Err(ProbeError::NoRoute(_))));
+        assert!(matches!(run(7, check(false, &[])), Err(ProbeError::NoRoute(_))));
+        assert!(matches!(run(2, check(false, &[])), Err(ProbeError::Target(_))));
+
+        assert!(run(0, check(false, &[0])).is_ok());
+        assert!(matches!(run(7, check(false, &[0])), Err(ProbeError::Target(_))));
+        assert!(matches!(run(7, check(false, &[])), Err(ProbeError::Local(_))));
     }
 
     #[test]

@@ -240,14 +240,9 @@ fn start_protocol<'p>(
             target_state,
             deadline,
         )),
-        CheckKind::Exec(exec) => Box::pin(exec::probe_exec(
-            spec,
-            exec,
-            check_state.command_slots(),
-            target_state,
-            details,
-            deadline,
-        )),
+        CheckKind::Exec(exec) => {
+            Box::pin(exec::probe_exec(spec, exec, check_state.exec_state(), target_state, details, deadline))
+        }
         CheckKind::Agent => Box::pin(async move {
             let stream = probe.connect().await?;
             agent::probe_agent(stream, details, deadline).await

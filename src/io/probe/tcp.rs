@@ -87,15 +87,18 @@ pub(super) fn classify_socket_error(error: &io::Error, address: SocketAddr) -> P
         // These come from either the local routing table or a router on the path. A firewall on the path
         // causes EACCES for IPv6 (RFC 4443 §3.1), and so does a local prohibit route.
         Some(libc::EACCES) => !has_route(address.ip()),
-        Some(libc::ENETUNREACH | libc::EHOSTUNREACH) => {
-            !has_route(address.ip()) && !has_route(documentation_address(address.ip()))
-        }
+        Some(libc::ENETUNREACH | libc::EHOSTUNREACH) => lacks_family(address.ip()),
         _ => false,
     };
     match is_unroutable {
         true => ProbeError::NoRoute(message()),
         false => ProbeError::from_target_io(LAYER, error),
     }
+}
+
+/// Returns whether this server has no route to `ip`, and no default route in its family.
+pub(super) fn lacks_family(ip: IpAddr) -> bool {
+    !has_route(ip) && !has_route(documentation_address(ip))
 }
 
 /// Returns a documentation address (RFC 5737, RFC 3849) in the family of `ip`. Only a default route covers

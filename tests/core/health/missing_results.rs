@@ -53,6 +53,10 @@ fn start_with(clusters: &str, health: &str) -> SimServer {
     SimServer::start(&files).unwrap()
 }
 
+fn script_clusters() -> String {
+    CLUSTERS.replace("kind = \"tcp\"", "kind = \"exec\", command = [\"/bin/check\"]")
+}
+
 fn start_healthy(health: &str) -> SimServer {
     let mut sim = start_with(CLUSTERS, health);
     run(&mut sim, 20, &[]);
@@ -155,8 +159,7 @@ fn lasting_local_errors_are_reported_until_the_next_result() {
 
 #[test]
 fn script_that_fails_for_a_whole_family_is_reported() {
-    let script = CLUSTERS.replace("kind = \"tcp\"", "kind = \"exec\", command = [\"/bin/check\"]");
-    let mut sim = start_with(&script, "");
+    let mut sim = start_with(&script_clusters(), "");
     run(&mut sim, 5, &[]);
     run_checking(&mut sim, 17, &[("ipv6", Fault::ScriptError)], keeps_singapore);
     assert!(check_blind_summary(&sim).unwrap().contains("5 of 10 targets"));
@@ -200,6 +203,75 @@ fn null_routed_address_follows_a_new_failure_of_its_node() {
     run(&mut sim, 5, &[null_route]);
     run(&mut sim, 3, &[null_route, ("sin-1", Fault::Timeout)]);
     assert_eq!(answers(&sim), ["12 13"; 2]);
+}
+
+#[test]
+fn null_routed_addresses_return_with_their_slow_start() {
+    let mut sim = start_with(&CLUSTERS.replace("[cluster.sin]", "[cluster.sin]\nramp = '30s'"), "");
+    run(&mut sim, 20, &[]);
+    let null_routes = ["2001:db8:1::11", "2001:db8:1::12", "2001:db8:1::13"].map(|ip| (ip, Fault::NoRoute));
+    run(&mut sim, 5, &null_routes);
+    run(&mut sim, 30, &[&null_routes[..], &[("sin", Fault::Timeout)]].concat());
+
+    let mut returned_after = 0;
+    while answers(&sim) == [FRANKFURT; 2] && returned_after < 60 {
+        run(&mut sim, 1, &null_routes);
+        returned_after += 1;
+    }
+    assert!(returned_after > 6, "{returned_after} s are no longer than `rise`");
+    keeps_singapore(&sim);
+}
+
+#[test]
+fn null_routed_address_stays_down_across_a_restart() {
+    let mut sim = start_healthy("");
+    run(&mut sim, 10, &[("192.0.2.11", Fault::Timeout)]);
+    let null_route = &[("192.0.2.11", Fault::NoRoute)];
+    run(&mut sim, 10, null_route);
+
+    let mut sim = sim.restart_after(Duration::from_secs(1));
+    run(&mut sim, 60, null_route);
+    assert_eq!(answers(&sim), ["12 13", SINGAPORE]);
+}
+
+#[test]
+fn broken_script_does_not_empty_the_aaaa_answers() {
+    let mut sim = start_with(&script_clusters(), "");
+    run(&mut sim, 20, &[]);
+    let broken = ("ipv6", Fault::ScriptError);
+    run(&mut sim, 10, &[("sin", Fault::Timeout)]);
+    run(&mut sim, 60, &[broken]);
+    run(&mut sim, 10, &[broken, ("fra", Fault::Timeout)]);
+    assert_eq!(answers(&sim), [SINGAPORE, FRANKFURT]);
+    assert!(check_blind_summary(&sim).is_some());
+}
+
+#[test]
+fn script_without_a_route_follows_the_other_family() {
+    let mut sim = start_with(&script_clusters(), "");
+    run(&mut sim, 20, &[]);
+    let lost = ("ipv6", Fault::NoRoute);
+    run_checking(&mut sim, 10, &[lost], keeps_singapore);
+    run(&mut sim, 3, &[lost, ("sin", Fault::Timeout)]);
+    assert_eq!(answers(&sim), [FRANKFURT; 2]);
+    run(&mut sim, 60, &[lost]);
+    keeps_singapore(&sim);
+}
+
+#[test]
+fn silence_of_all_ipv4_addresses_is_an_outage() {
+    let mut sim = start_healthy("");
+    run(&mut sim, 10, &[("ipv4", Fault::Timeout)]);
+    assert!(alerts(&sim).contains(&AlertKind::AllDown));
+}
+
+#[test]
+fn canaries_that_return_after_the_nodes_raise_no_alert() {
+    let mut sim = start_healthy(CANARIES);
+    let is_quiet = |sim: &SimServer| assert_eq!(check_blind_summary(sim), None);
+    run_checking(&mut sim, 60, &[("all", Fault::Timeout)], is_quiet);
+    run_checking(&mut sim, 20, &[("(canary)", Fault::Timeout)], is_quiet);
+    run_checking(&mut sim, 40, &[], is_quiet);
 }
 
 #[test]

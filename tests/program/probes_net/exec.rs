@@ -34,7 +34,11 @@ async fn exit_status_sets_the_result_and_the_first_line_gives_the_reason() {
         ("echo CRITICAL - refused; echo more; exit 2", "command: CRITICAL - refused".into(), vec![]),
         ("exit 2", "command: exited with status 2 (CRITICAL)".into(), vec![]),
         ("echo no such host; exit 3", local("no such host"), vec![]),
-        ("exit 77", local("command exited with status 77"), vec![]),
+        (
+            "exit 77",
+            local("command exited with status 77 (to fail the node, set `expect = { status = 0 }`)"),
+            vec![],
+        ),
         ("kill -9 $$", local("command was killed by signal 9"), vec![]),
     ];
     for (script, expected, details) in cases {

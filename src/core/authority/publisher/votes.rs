@@ -46,7 +46,7 @@ impl Publisher {
 
             let (result, veto_end) = self.tally_target(id, &reports, position, now);
             deadlines.extend(veto_end);
-            if self.health.update_unprobeable(id, reports.has_voters(), &peers) {
+            if self.health.update_unprobeable(id, &peers, now) {
                 unprobeable.push((id, result, peers));
             } else {
                 deadlines.extend(self.apply_vote(id, result, &peers, now));

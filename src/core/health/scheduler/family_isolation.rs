@@ -8,8 +8,8 @@
 
 use std::collections::HashSet;
 
-use super::{ProbeScheduler, ScheduledTarget};
-use crate::health::isolation_detector::FAILURE_WINDOW;
+use super::{IsolationEvent, ProbeScheduler, ScheduledTarget};
+use crate::health::isolation_detector::{FAILURE_WINDOW, TargetFraction};
 use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::{DRILL_LAYER, PARTIAL_LAYER, Verdict};
 use crate::topology::cluster::IpFamily;
@@ -40,6 +40,7 @@ impl ProbeScheduler {
                 self.apply_connectivity(family, connectivity[family as usize]);
             }
         }
+        self.report_ipv6_suspicion(connectivity[IpFamily::V6 as usize] == Connectivity::FamilySuspected);
 
         let mut by_address_family = [IsolationLevel::None; 2];
         if by_probe_family != by_address_family {
@@ -62,13 +63,31 @@ impl ProbeScheduler {
         let is_up = |node: &ScheduledTarget| node.tracked_verdict() == Verdict::Up;
         match level {
             _ if is_frozen || self.has_no_route(family) => Connectivity::FamilyLost,
-            IsolationLevel::None => Connectivity::Working,
-            IsolationLevel::Suspected => Connectivity::FamilySuspected,
+            IsolationLevel::Suspected if family == IpFamily::V6 => Connectivity::FamilySuspected,
+            // A nameserver that only loses IPv4 is too rare to leave an outage of the nodes unreported.
+            IsolationLevel::None | IsolationLevel::Suspected => Connectivity::Working,
             IsolationLevel::Confirmed if self.family_targets(family.other()).any(is_up) => {
                 Connectivity::FamilyLost
             }
             IsolationLevel::Confirmed => Connectivity::Lost,
         }
+    }
+
+    fn report_ipv6_suspicion(&mut self, is_suspected: bool) {
+        let was_suspected = std::mem::replace(&mut self.is_ipv6_suspected, is_suspected);
+        // A freeze has its own events.
+        if is_suspected == was_suspected || self.detectors[IpFamily::V6 as usize].since.is_some() {
+            return;
+        }
+
+        let total = self.family_targets(IpFamily::V6).count();
+        self.pending_report.isolation_events.push(IsolationEvent {
+            family: IpFamily::V6,
+            began: is_suspected,
+            recently_failed: TargetFraction { count: if is_suspected { total } else { 0 }, total },
+            failing_canaries: TargetFraction::default(),
+            connectivity_loss: None,
+        });
     }
 
     /// Returns whether canaries have frozen one family, and those of the other family fail too.
@@ -84,9 +103,10 @@ impl ProbeScheduler {
     /// Returns whether a route is missing, and this server can probe no address of the family.
     fn has_no_route(&self, family: IpFamily) -> bool {
         let mut lacks_route = false;
-        for node in self.family_targets(family).filter(|node| node.is_probed_directly()) {
+        for node in self.family_targets(family) {
             let tracker = node.timer.tracker();
-            if tracker.has_result() && !tracker.is_unprobeable() {
+            // A command may not need the network.
+            if node.is_probed_directly() && tracker.has_result() && !tracker.is_unprobeable() {
                 return false;
             }
             lacks_route |= tracker.local_errors().is_some_and(|errors| errors.lacks_route);
@@ -179,6 +199,9 @@ impl ScheduledTarget {
     /// connection.
     pub(super) fn is_host_responding(&self) -> bool {
         let tracker = self.timer.tracker();
+        if tracker.is_unprobeable() {
+            return false;
+        }
         if tracker.verdict() == Verdict::Up || tracker.verdict() == Verdict::Down && tracker.is_passing() {
             return true;
         }

@@ -146,6 +146,7 @@ impl ProbeScheduler {
         let mut recently_failed = TargetFraction::default();
         for scheduled in self.family_targets(family) {
             let has_failed = match scheduled.timer.tracker().verdict() {
+                Verdict::Up if scheduled.timer.tracker().is_unprobeable() => continue,
                 Verdict::Up => false,
                 Verdict::Suspect { .. } => true,
                 Verdict::Down if scheduled.has_failed_recently(now) => true,
@@ -162,7 +163,7 @@ impl ProbeScheduler {
     /// do not indicate isolation.
     pub(super) fn count_masked_failures(&self, family: IpFamily, now: Instant) -> TargetFraction {
         let up = self.family_targets(family).filter(|scheduled| match scheduled.effective_verdict() {
-            Verdict::Up | Verdict::Suspect { .. } => true,
+            Verdict::Up | Verdict::Suspect { .. } => !scheduled.timer.tracker().is_unprobeable(),
             Verdict::Down => scheduled.frozen.is_none() && scheduled.has_failed_recently(now),
             Verdict::Unknown => false,
         });

@@ -142,6 +142,7 @@ pub struct ProbeScheduler {
     reported_canaries: Vec<BlockedCanary>,
     /// Whether the [`Connectivity`](super::unprobeable::Connectivity) of some target may not be `Working`.
     has_lost_connectivity: bool,
+    is_ipv6_suspected: bool,
     /// Whether to re-evaluate isolation before the next report.
     needs_isolation_check: bool,
     /// Whether some probes cannot be sent, for lack of a route, a permission or a file descriptor.
@@ -169,6 +170,7 @@ impl ProbeScheduler {
             reported_isolation: Default::default(),
             reported_canaries: Vec::new(),
             has_lost_connectivity: false,
+            is_ipv6_suspected: false,
             needs_isolation_check: false,
             has_local_errors: false,
             next_sweep: now + SWEEP_INTERVAL,

@@ -98,10 +98,10 @@ fn a_local_failure_changes_only_the_cause_of_an_unknown_verdict() {
         [ProbeResult::Late, SUCCESS, connect_failure("refused"), connect_failure("refused"), SUCCESS]
     {
         fixture.apply_result(result);
-        let before = fixture.0.clone();
+        let before = VerdictTracker { local_errors: None, ..fixture.0.clone() };
         fixture.apply_result(ProbeResult::Local("out of file descriptors".into()));
         assert_eq!(VerdictTracker { local_errors: None, ..fixture.0.clone() }, before);
-        assert!(!fixture.0.is_unprobeable());
+        assert_eq!(fixture.0.is_unprobeable(), !fixture.0.has_result());
     }
 }
 

@@ -1,28 +1,35 @@
 //! Lets an address without a current result follow the result of the same node and check in the other address
 //! family. Otherwise a nameserver without IPv6 would keep a failed node in its AAAA answers.
 
+use std::time::Instant;
+
 use super::records::PeerDetails;
 use super::{FleetVerdict, HealthTable, HealthTableEntry};
+use crate::health::isolation_detector::FAILURE_WINDOW;
 use crate::health::target::TargetId;
 use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::Verdict;
 
 impl HealthTable {
     /// Records and returns whether no nameserver can probe the target.
-    pub(crate) fn update_unprobeable(&mut self, id: TargetId, has_peers: bool, peers: &PeerDetails) -> bool {
+    pub(crate) fn update_unprobeable(&mut self, id: TargetId, peers: &PeerDetails, now: Instant) -> bool {
         let entry = &mut self.entries[id.0 as usize];
         let tracker = &entry.status.tracker;
-        let is_cut_off = match tracker.connectivity() {
-            Connectivity::Working => false,
-            // The votes settle a suspicion.
-            Connectivity::FamilySuspected if has_peers => false,
-            _ => tracker.raw_verdict().verdict != Verdict::Up,
-        };
+        let is_cut_off =
+            tracker.connectivity() != Connectivity::Working && tracker.raw_verdict().verdict != Verdict::Up;
         let has_own_result = tracker.has_result() && !tracker.is_unprobeable() && !is_cut_off;
+
+        if entry.has_peer_result {
+            // A failure just before the last vote may have been that of the peer's network.
+            let status = &entry.record.status;
+            let is_confirmed = now >= status.since + FAILURE_WINDOW + entry.target.spec.check.interval;
+            entry.peer_failure_at = (status.verdict == Verdict::Down && is_confirmed).then_some(status.since);
+        }
 
         entry.followed_status = None;
         entry.has_peer_result = peers.has_result;
-        entry.has_been_probed |= has_own_result || peers.has_result;
+        let has_restored_failure = entry.failure_restored_at.is_some();
+        entry.has_been_probed |= has_own_result || peers.has_result || has_restored_failure;
         entry.is_unprobeable = !peers.has_result && (tracker.is_unprobeable() || is_cut_off);
         entry.is_unprobeable
     }
@@ -33,11 +40,17 @@ impl HealthTable {
         let known = self.other_family_entries(id).filter(|other| !other.is_unprobeable);
         let best = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down);
         let Some(other) = best else { return false };
+        let member = other.member_verdict();
+
         if !self.entry(id).may_follow(other) {
+            // An address that left with its node returns with the node's slow start.
+            let entry = &mut self.entries[id.0 as usize];
+            if entry.record.follows_other_family && entry.record.status.verdict == Verdict::Down {
+                entry.released_at = entry.released_at.max(member.recovered_at);
+            }
             return false;
         }
 
-        let member = other.member_verdict();
         let record = other.record.clone();
         let first_success = other.first_success;
 
@@ -64,16 +77,22 @@ impl HealthTableEntry {
         let tracker = &self.status.tracker;
         let other_verdict = other.member_verdict();
         let has_other_failed = other_verdict.verdict == Verdict::Down;
+        let lacks_route = tracker.local_errors().is_some_and(|errors| errors.lacks_route);
 
         match tracker.connectivity() {
             Connectivity::Lost => return false,
-            // This server reaches the family, so the cause may be the address's own, such as a null route.
-            Connectivity::Working if self.has_been_probed && !has_other_failed => return false,
+            // This server reaches the family, so the cause may be the address's own, such as a null route. A broken
+            // script may affect all addresses, which would leave one by one if they followed only failures.
+            Connectivity::Working if self.has_been_probed && !(lacks_route && has_other_failed) => {
+                return false;
+            }
             Connectivity::Working | Connectivity::FamilySuspected | Connectivity::FamilyLost => {}
         }
 
         // If the addresses already differed at the last result, one says nothing about the other.
-        let Some(last_success) = tracker.failure_timeline().last_success else { return true };
+        let Some(last_success) = tracker.failure_timeline().last_success else {
+            return has_other_failed || other_verdict.recovered_at >= self.peer_failure_at;
+        };
         match (self.status.up_or_down(), has_other_failed) {
             (Some(Verdict::Up), true) => other.record.status.since >= last_success,
             (Some(Verdict::Down), false) => other_verdict.recovered_at >= Some(tracker.stable_since()),

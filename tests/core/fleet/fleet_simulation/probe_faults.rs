@@ -45,8 +45,8 @@ const THAW_SECS: u64 = 35;
 const SERVER_TOML: &str = r#"
 listen = ["127.0.0.1:5300"]
 geoip.databases = ["countries.mmdb"]
-health.canaries = ["198.51.100.99:53", "[2001:db8::99]:53"]
 "#;
+const CANARIES: &str = "health.canaries = ['198.51.100.99:53', '[2001:db8::99]:53']\n";
 const CLUSTERS_TOML: &str = r#"
 check.edge = { kind = "agent", port = 9777, interval = "1s", timeout = "1s", fall = 3, rise = 2, hold_down = "4s", hold_down_max = "8s" }
 policy.near.rule = [
@@ -84,9 +84,11 @@ const ADDRESSES: [&str; 8] = [
     "192.0.2.19",
 ];
 
-static CONFIG: LazyLock<Arc<ConfigVersion>> = LazyLock::new(|| {
+static CONFIG: LazyLock<Arc<ConfigVersion>> = LazyLock::new(|| load_config(CANARIES));
+
+fn load_config(canaries: &str) -> Arc<ConfigVersion> {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", &format!("{SERVER_TOML}{}", keys_toml(&["sin", "lon"])));
+    files.insert("steerdns.toml", &format!("{SERVER_TOML}{canaries}{}", keys_toml(&["sin", "lon"])));
     files.insert("zones/clusters.toml", CLUSTERS_TOML);
     files.insert("zones/live.example.com.zone", K8S_ZONE);
     files.insert(
@@ -96,7 +98,7 @@ static CONFIG: LazyLock<Arc<ConfigVersion>> = LazyLock::new(|| {
     files.insert("zones/k8s.example.com.zone", K8S_ZONE);
     files.insert("zones/k8s.example.com.toml", DYNAMIC_TOML);
     ConfigVersion::load(&files)
-});
+}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Scope {
@@ -204,7 +206,7 @@ fn respond(fault: Option<FaultKind>) -> (ProbeResult, Vec<ProbeDetail>) {
 }
 
 impl ProbeFaultSimulation {
-    fn new(seed: u64, size: usize, faults: Vec<Fault>) -> ProbeFaultSimulation {
+    fn new(config: &Arc<ConfigVersion>, seed: u64, size: usize, faults: Vec<Fault>) -> ProbeFaultSimulation {
         let mut simulation = ProbeFaultSimulation {
             rng: SeededRng::new(seed),
             members: Vec::new(),
@@ -222,7 +224,7 @@ impl ProbeFaultSimulation {
         let has_regions = seed % 4 == 3;
         for index in 0..size {
             let name = format!("ns{index}").into();
-            let mut process = Process::start(&name, &Disk::default(), &CONFIG, 1, index as u64 + 1, time);
+            let mut process = Process::start(&name, &Disk::default(), config, 1, index as u64 + 1, time);
             process.join(if has_regions && index >= 2 { "west" } else { "east" }, time);
             simulation.members.push(process);
         }
@@ -507,7 +509,7 @@ fn members_with_a_current_result_decide() {
         let without_ipv6 =
             Fault { kind: FaultKind::NoRoute, scope: Scope::Ipv6, members: (seed / 5 % 32) as u8 };
         let faults = if seed % 3 == 1 { vec![without_ipv6] } else { Vec::new() };
-        let mut simulation = ProbeFaultSimulation::new(seed, 1 + seed as usize % 5, faults);
+        let mut simulation = ProbeFaultSimulation::new(&CONFIG, seed, 1 + seed as usize % 5, faults);
 
         let Err(Violation { invariant, detail }) = simulation.run_randomly() else { continue };
         if failures.is_empty() {
@@ -526,7 +528,7 @@ fn fault(kind: FaultKind, scope: Scope, members: u8) -> Fault {
 }
 
 fn start_fleet(size: usize, faults: Vec<Fault>) -> ProbeFaultSimulation {
-    let mut simulation = ProbeFaultSimulation::new(0, size, faults);
+    let mut simulation = ProbeFaultSimulation::new(&CONFIG, 0, size, faults);
     simulation.run_for(15).unwrap();
     simulation
 }
@@ -621,5 +623,29 @@ fn member_that_loses_ipv6_keeps_its_ipv4_votes() {
         simulation.run_for(6).unwrap();
         assert_eq!(count_answering(&simulation, "192.0.2.12"), 0);
         assert_eq!(count_answering(&simulation, "2001:db8::12"), 3);
+    }
+}
+
+#[test]
+fn only_member_with_ipv6_loses_it_without_emptying_the_aaaa_answers() {
+    for config in [CONFIG.clone(), load_config("")] {
+        let mut simulation =
+            ProbeFaultSimulation::new(&config, 0, 2, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b01)]);
+        simulation.run_for(15).unwrap();
+        simulation.add_fault(fault(
+            FaultKind::NodeFails,
+            Scope::Address("2001:db8::12".parse().unwrap()),
+            0b11,
+        ));
+        simulation.run_for(20).unwrap();
+
+        simulation.add_fault(fault(FaultKind::DroppedUpstream, Scope::Ipv6, 0b10));
+        simulation.run_for(20).unwrap();
+        assert_eq!(count_answering(&simulation, "2001:db8::11"), 2);
+        assert_eq!(count_answering(&simulation, "2001:db8::12"), 0);
+
+        simulation.add_fault(fault(FaultKind::NodeFails, SINGAPORE, 0b11));
+        simulation.run_for(6).unwrap();
+        assert_eq!(count_answering(&simulation, "2001:db8::11"), 0);
     }
 }

@@ -71,6 +71,11 @@ pub(super) fn blocked_canaries_condition(
     now: Instant,
     unix_time: Duration,
 ) -> Option<AlertCondition> {
+    let was_isolated = snapshot.isolation_ended_at.is_some_and(|time| now < time + CANARY_GRACE_PERIOD);
+    if was_isolated || snapshot.isolated_since.is_some() {
+        return None;
+    }
+
     let canaries = snapshot.blocked_canaries.iter();
     let blocked: Vec<_> =
         canaries.filter(|canary| now >= canary.failing_since + CANARY_GRACE_PERIOD).collect();
@@ -106,7 +111,7 @@ fn find_local_errors<'s>(
     state: &'s TargetState,
     now: Instant,
 ) -> Option<(Duration, Option<&'s str>)> {
-    if snapshot.isolated_since.is_some() || state.is_probed_by_peers {
+    if snapshot.isolated_since.is_some() || state.is_probed_by_peers || state.is_starting {
         return None;
     }
 
