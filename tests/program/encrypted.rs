@@ -446,7 +446,7 @@ fn unusable_certificate_files_are_a_problem_until_they_are_repaired() {
         let started = std::time::Instant::now();
         loop {
             let output = crate::support::server_process::run_steerdns(&["status"], &fixture.config_path());
-            if String::from_utf8_lossy(&output.stdout).contains("files are unusable") == is_expected {
+            if String::from_utf8_lossy(&output.stdout).contains("files cannot be loaded") == is_expected {
                 return started.elapsed();
             }
             assert!(started.elapsed() < Duration::from_secs(120), "{output:?}");

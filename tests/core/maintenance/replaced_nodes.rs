@@ -237,9 +237,8 @@ fn silence_of_a_cluster_counts_only_while_it_is_in_rotation() {
     let mut sim = SimServer::start(&files).unwrap();
     sim.bring_all_up();
 
-    let mut monitor = MeasurementMonitor::default();
     let mut unix_time = NOW;
-    let mut is_reported = |sim: &SimServer, minutes: u32| {
+    let mut is_reported = |monitor: &mut MeasurementMonitor, sim: &SimServer, minutes: u32| {
         let mut conditions = Vec::new();
         for _ in 0..minutes {
             unix_time += minute;
@@ -247,14 +246,22 @@ fn silence_of_a_cluster_counts_only_while_it_is_in_rotation() {
         }
         conditions.iter().any(|condition| condition.summary.contains("of cluster fra"))
     };
-    assert!(is_reported(&sim, 1), "the cluster has not been seen out of rotation");
 
+    // The cluster was in rotation during its silence.
+    let monitor = &mut MeasurementMonitor::default();
+    assert!(is_reported(monitor, &sim, 1));
+    sim.apply_override("hold-down", "fra", None).unwrap();
+    assert!(!is_reported(monitor, &sim, 1));
+    sim.apply_override("clear", "fra", None).unwrap();
+    assert!(is_reported(monitor, &sim, 1));
+
+    let monitor = &mut MeasurementMonitor::default();
     // A second absence does not start the hour again.
     for expected in [false, true] {
         sim.apply_override("hold-down", "fra", None).unwrap();
-        assert!(!is_reported(&sim, 120));
+        assert!(!is_reported(monitor, &sim, 120));
         sim.apply_override("clear", "fra", None).unwrap();
-        assert!(!is_reported(&sim, 1));
-        assert_eq!(is_reported(&sim, 40), expected);
+        assert!(!is_reported(monitor, &sim, 1));
+        assert_eq!(is_reported(monitor, &sim, 40), expected);
     }
 }

@@ -364,6 +364,9 @@ impl SummaryContext<'_> {
         let out = if out > 0 { format!(", {out} drained or forced down") } else { String::new() };
         let starting = nodes().filter(|state| **state == DisplayState::Starting).count();
         let out = if starting > 0 { format!("{out}, {starting} starting") } else { out };
+        let partial = nodes().filter(|state| **state == DisplayState::PartlyDown).count();
+        let out = if partial > 0 { format!("{out}, {partial} partially down") } else { out };
+
         match nodes().count() {
             // The operator may intend to serve only zone files, or may have removed the nodes by mistake.
             // `0 nodes` would not show which.

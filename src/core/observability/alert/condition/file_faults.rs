@@ -54,7 +54,9 @@ pub fn unusable_certificate_files_condition(
     error: &str,
     now: Duration,
 ) -> Option<AlertCondition> {
-    let summary = format!("the `[https]` files are unusable, so TLS would fail after a restart: {error}");
+    let summary = format!(
+        "the `[https]` files cannot be loaded, so TLS keeps the old certificate and may fail after a restart: {error}"
+    );
     (age >= CERTIFICATE_RENEWAL_TIME).then(|| {
         AlertCondition::server_wide(
             AlertKind::ListenerCertificate,

@@ -1,6 +1,6 @@
 //! Detects RTT tables whose measurements have stopped, overall or for one cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +15,15 @@ use crate::steering::rules::LearnedTableMetadata;
 pub struct MeasurementMonitor {
     /// By the file of the table and the key of the cluster.
     absences: BTreeMap<(Arc<str>, Arc<str>), Absence>,
+    /// The keys of the clusters that were in rotation at the last update.
+    in_rotation: BTreeSet<Arc<str>>,
 }
 
 /// A time in which a cluster was out of rotation. Times are Unix times.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
     last_out_at: Duration,
-    /// The time in rotation since the cluster's first absence after its newest measurement.
+    /// The time in rotation since the cluster's newest measurement.
     time_in_rotation: Duration,
     updated_at: Duration,
 }
@@ -40,6 +42,7 @@ impl MeasurementMonitor {
         }
 
         let mut previous = std::mem::take(&mut self.absences);
+        let was_in_rotation = std::mem::take(&mut self.in_rotation);
         let mut conditions = Vec::new();
         for table in learned_tables(&snapshot.plan) {
             let mut stopped = Vec::new();
@@ -51,11 +54,15 @@ impl MeasurementMonitor {
                 let key = (Arc::clone(&table.file), Arc::clone(cluster));
                 let earlier = previous.remove(&key).filter(|absence| absence.last_out_at >= measured_until);
                 let is_in_rotation = snapshot.pools[id].has_node_in_rotation();
-                let absence = Absence::update(earlier, is_in_rotation, unix_time);
+                self.in_rotation.extend(is_in_rotation.then(|| Arc::clone(cluster)));
+
+                let age = unix_time.saturating_sub(measured_until);
+                let was_silent = stale.is_some() && was_in_rotation.contains(cluster);
+                let earlier_silence = if was_silent { age } else { Duration::ZERO };
+                let absence = Absence::update(earlier, is_in_rotation, earlier_silence, unix_time);
                 self.absences.extend(absence.map(|absence| (key, absence)));
 
-                let silence = absence
-                    .map_or(unix_time.saturating_sub(measured_until), |absence| absence.time_in_rotation);
+                let silence = absence.map_or(age, |absence| absence.time_in_rotation);
                 if stale.is_some() && is_in_rotation && silence > max_age {
                     stopped.push((measured_until, cluster));
                 }
@@ -72,9 +79,15 @@ impl MeasurementMonitor {
 
 impl Absence {
     /// Returns `None` if the cluster has been in rotation since its newest measurement, as far as this server has seen.
-    fn update(earlier: Option<Absence>, is_in_rotation: bool, now: Duration) -> Option<Absence> {
+    /// A first absence starts with the `silence` that preceded it.
+    fn update(
+        earlier: Option<Absence>,
+        is_in_rotation: bool,
+        silence: Duration,
+        now: Duration,
+    ) -> Option<Absence> {
         if !is_in_rotation {
-            let time_in_rotation = earlier.map_or(Duration::ZERO, |earlier| earlier.time_in_rotation);
+            let time_in_rotation = earlier.map_or(silence, |earlier| earlier.time_in_rotation);
             return Some(Absence { last_out_at: now, time_in_rotation, updated_at: now });
         }
 
