@@ -36,7 +36,7 @@ pub struct ProbeSpec {
 }
 
 /// How to resolve a target that clients reach by name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NamedHost {
     pub name: Name,
     /// The resolvers to query. If empty, the system's are used.

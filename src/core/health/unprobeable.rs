@@ -55,7 +55,7 @@ impl LocalErrors {
 pub(crate) enum Connectivity {
     #[default]
     Working,
-    /// IPv4 works, and the loss of IPv6 is [suspected](super::scheduler::IsolationLevel::Suspected).
+    /// The other family works, and this one is [suspected](super::scheduler::IsolationLevel::Suspected).
     FamilySuspected,
     /// This family is isolated or has no route. Results in the other one still count.
     FamilyLost,

@@ -1,5 +1,6 @@
 //! Resolves the hostname of a target that clients reach by name, the way their resolvers would.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock, Mutex};
@@ -200,7 +201,8 @@ impl LookupState {
     }
 }
 
-/// Queries a name that only the nameservers of the top-level domain of `hostname` can answer.
+/// Queries a name that only the nameservers of the top-level domain of `hostname` can answer. Does the same in `com`,
+/// because a resolver may serve a private top-level domain itself.
 async fn test_resolver(resolver: &OrderedResolver, hostname: &NamedHost) -> LookupFault {
     static ORIGIN: LazyLock<(RandomState, Instant)> = LazyLock::new(|| (RandomState::new(), Instant::now()));
 
@@ -210,8 +212,13 @@ async fn test_resolver(resolver: &OrderedResolver, hostname: &NamedHost) -> Look
     let name = hostname.name.to_string();
     let top_level_domain = name.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
 
-    let result = resolver.lookup(&format!("{nonce:x}-steerdns.{top_level_domain}."), RecordType::A).await;
-    if answer_rcode(&result).is_some() { LookupFault::Target } else { LookupFault::Resolver }
+    for domain in BTreeSet::from([top_level_domain, "com"]) {
+        let result = resolver.lookup(&format!("{nonce:x}-steerdns.{domain}."), RecordType::A).await;
+        if answer_rcode(&result).is_none() {
+            return LookupFault::Resolver;
+        }
+    }
+    LookupFault::Target
 }
 
 /// Resolves a probed node's `hostname` and stores its addresses, or the reason why it has no usable one, in

@@ -1,8 +1,8 @@
 //! The prober task: executes the actions of [`ProbeScheduler`] and reports to the publisher. It never blocks
 //! on the publisher: while the channel is full, changes accumulate for the next report.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::error::TrySendError;
@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::check_state::SharedCheckState;
+use super::resolve::LookupState;
 use super::stall_clock::StallClock;
 use super::target_state::TargetProbeState;
 use super::{ProbeOutput, run_until_result};
@@ -20,7 +21,7 @@ use steerdns_core::health::scheduler::{
     HealthReport, ProbeId, ProbeList, ProbeScheduler, SchedulerAction, TargetResult,
 };
 use steerdns_core::health::stalls::HEARTBEAT_INTERVAL;
-use steerdns_core::health::target::ProbeSpec;
+use steerdns_core::health::target::{NamedHost, ProbeSpec};
 use steerdns_core::health::verdict::ProbeResult;
 
 /// The default limit on probes in flight, each of which uses a file descriptor. It is enough for 4096 down
@@ -76,6 +77,7 @@ pub async fn run_prober(
         scheduler: ProbeScheduler::new(now),
         check_states: HashMap::new(),
         target_states: HashMap::new(),
+        lookups: HashMap::new(),
         tasks: JoinSet::new(),
         load_reads: JoinSet::new(),
         start_permits: Arc::new(Semaphore::new(MAX_STARTS_PER_BATCH.into())),
@@ -131,6 +133,8 @@ struct ProbeRunner {
     check_states: HashMap<Arc<str>, (Arc<HealthCheck>, Arc<SharedCheckState>)>,
     /// The state of each target, by target number.
     target_states: HashMap<u64, Arc<TargetProbeState>>,
+    /// The lookups of each hostname, which outlive a change of its check.
+    lookups: HashMap<NamedHost, Arc<Mutex<LookupState>>>,
     tasks: JoinSet<FinishedProbe>,
     /// Tasks that read the load from the response to a finished probe. They may use half of `max_in_flight`.
     load_reads: JoinSet<Vec<(Arc<ProbeSpec>, ProbeDetail)>>,
@@ -193,6 +197,10 @@ impl ProbeRunner {
         let now = self.record_heartbeat();
         self.scheduler.set_targets(list, now, &mut work.actions);
         self.target_states.retain(|target, _| self.scheduler.has_target(*target));
+
+        let hostnames: HashSet<&NamedHost> =
+            list.targets.iter().filter_map(|entry| entry.spec.named_host.as_deref()).collect();
+        self.lookups.retain(|hostname, _| hostnames.contains(hostname));
         work
     }
 
@@ -375,11 +383,12 @@ impl ProbeRunner {
         }
         let check_state = self.check_states.get(&spec.check.key).map(|(_, check_state)| check_state.clone());
         let new_state = || {
-            Arc::new(TargetProbeState::new(
-                self.scheduler.tracker(&spec),
-                spec.check.fall,
-                self.clock.clone(),
-            ))
+            let mut state =
+                TargetProbeState::new(self.scheduler.tracker(&spec), spec.check.fall, self.clock.clone());
+            if let Some(hostname) = spec.named_host.as_deref() {
+                state.lookup = Arc::clone(self.lookups.entry(hostname.clone()).or_default());
+            }
+            Arc::new(state)
         };
         let target_state = self.target_states.entry(probe.target).or_insert_with(new_state).clone();
         let permit = Arc::clone(&self.start_permits).try_acquire_owned();

@@ -266,6 +266,20 @@ fn silence_of_all_ipv4_addresses_is_an_outage() {
 }
 
 #[test]
+fn cdn_that_goes_silent_with_all_ipv4_addresses_keeps_its_clients() {
+    let clusters = CLUSTERS.replace("prefer = [\"sin\"] }]", "prefer = [\"cdn\"] }]");
+    let mut sim =
+        start_with(&format!("{clusters}[cluster.cdn]\ntarget = 'cdn.example.net'\ncheck = 'edge'\n"), "");
+    run(&mut sim, 20, &[]);
+    run(&mut sim, 20, &[("ipv4", Fault::Timeout)]);
+
+    let query = TestQuery::new("play.live.example.com.", "A").with_subnet("18.1.0.0/24");
+    let response = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now);
+    assert!(response.answers()[0].ends_with("CNAME cdn.example.net."), "{:?}", response.answers());
+    assert_eq!(alerts(&sim), [AlertKind::VantageInDoubt].into());
+}
+
+#[test]
 fn canaries_that_return_after_the_nodes_raise_no_alert() {
     let mut sim = start_healthy(CANARIES);
     let is_quiet = |sim: &SimServer| assert_eq!(check_blind_summary(sim), None);

@@ -40,7 +40,9 @@ impl ProbeScheduler {
                 self.apply_connectivity(family, connectivity[family as usize]);
             }
         }
-        self.report_ipv6_suspicion(connectivity[IpFamily::V6 as usize] == Connectivity::FamilySuspected);
+        for family in IpFamily::ALL {
+            self.report_suspicion(family, connectivity[family as usize] == Connectivity::FamilySuspected);
+        }
 
         let mut by_address_family = [IsolationLevel::None; 2];
         if by_probe_family != by_address_family {
@@ -61,10 +63,14 @@ impl ProbeScheduler {
 
         let is_frozen = self.detectors[family as usize].since.is_some();
         let is_up = |node: &ScheduledTarget| node.tracked_verdict() == Verdict::Up;
+        let has_hostname = || self.family_targets(family).any(|node| node.spec.named_host.is_some());
+
         match level {
             _ if is_frozen || self.has_no_route(family) => Connectivity::FamilyLost,
-            IsolationLevel::Suspected if family == IpFamily::V6 => Connectivity::FamilySuspected,
-            // A nameserver that only loses IPv4 is too rare to leave an outage of the nodes unreported.
+            IsolationLevel::Suspected if family == IpFamily::V6 || has_hostname() => {
+                Connectivity::FamilySuspected
+            }
+            // Nameservers rarely lose only IPv4, so that takes the silence of a third party, such as a CDN.
             IsolationLevel::None | IsolationLevel::Suspected => Connectivity::Working,
             IsolationLevel::Confirmed if self.family_targets(family.other()).any(is_up) => {
                 Connectivity::FamilyLost
@@ -73,16 +79,16 @@ impl ProbeScheduler {
         }
     }
 
-    fn report_ipv6_suspicion(&mut self, is_suspected: bool) {
-        let was_suspected = std::mem::replace(&mut self.is_ipv6_suspected, is_suspected);
+    fn report_suspicion(&mut self, family: IpFamily, is_suspected: bool) {
+        let was_suspected = std::mem::replace(&mut self.is_suspected[family as usize], is_suspected);
         // A freeze has its own events.
-        if is_suspected == was_suspected || self.detectors[IpFamily::V6 as usize].since.is_some() {
+        if is_suspected == was_suspected || self.detectors[family as usize].since.is_some() {
             return;
         }
 
-        let total = self.family_targets(IpFamily::V6).count();
+        let total = self.family_targets(family).count();
         self.pending_report.isolation_events.push(IsolationEvent {
-            family: IpFamily::V6,
+            family,
             began: is_suspected,
             recently_failed: TargetFraction { count: if is_suspected { total } else { 0 }, total },
             failing_canaries: TargetFraction::default(),

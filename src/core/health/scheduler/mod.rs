@@ -142,7 +142,8 @@ pub struct ProbeScheduler {
     reported_canaries: Vec<BlockedCanary>,
     /// Whether the [`Connectivity`](super::unprobeable::Connectivity) of some target may not be `Working`.
     has_lost_connectivity: bool,
-    is_ipv6_suspected: bool,
+    /// Whether the loss of each address family is suspected, as last reported.
+    is_suspected: [bool; 2],
     /// Whether to re-evaluate isolation before the next report.
     needs_isolation_check: bool,
     /// Whether some probes cannot be sent, for lack of a route, a permission or a file descriptor.
@@ -170,7 +171,7 @@ impl ProbeScheduler {
             reported_isolation: Default::default(),
             reported_canaries: Vec::new(),
             has_lost_connectivity: false,
-            is_ipv6_suspected: false,
+            is_suspected: [false; 2],
             needs_isolation_check: false,
             has_local_errors: false,
             next_sweep: now + SWEEP_INTERVAL,
