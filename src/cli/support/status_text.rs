@@ -104,11 +104,10 @@ fn describe_problems(target: &TargetStatus) -> String {
         target.certificate_notice().map(|notice| format!("certificate {notice}")),
         target.follows_other_family.then(|| {
             let family = if target.address.contains(':') { "IPv4" } else { "IPv6" };
-            let has_cause = target.warning.as_ref().is_some_and(|text| text.starts_with("cannot be probed"));
-            format!(
-                "{}follows the node's {family} result",
-                if has_cause { "" } else { "cannot be probed, so it " }
-            )
+            match target.warning {
+                Some(_) => format!("follows the node's {family} result"),
+                None => format!("cannot be probed, so it follows the node's {family} result"),
+            }
         }),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());

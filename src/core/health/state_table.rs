@@ -59,7 +59,9 @@ struct HealthTableEntry {
     is_unprobeable: bool,
     /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
     has_peer_result: bool,
-    /// Since when the target had been down when a peer last had a result.
+    /// When a peer was last known to have a result.
+    peer_result_at: Option<Instant>,
+    /// Since when the target had been down at that time.
     peer_failure_at: Option<Instant>,
     /// Whether this nameserver abstains because its verdict is [outdated](super::unprobeable), and a peer has had a
     /// result since.

@@ -50,8 +50,8 @@ impl Publisher {
         if self.isolation.since.is_some() != report.isolated_since.is_some() {
             self.dirty.extend(self.plan.inventory.ids());
         }
-        if self.isolation.since.is_some() && report.isolated_since.is_none() {
-            self.isolation.ended_at = Some(now);
+        if let (Some(since), None) = (self.isolation.since, report.isolated_since) {
+            self.isolation.last = Some(since..now);
         }
         self.needs_publish |= self.isolation.levels != report.isolation;
         self.needs_publish |= self.isolation.blocked_canaries != report.blocked_canaries;

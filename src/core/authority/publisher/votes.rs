@@ -46,7 +46,16 @@ impl Publisher {
 
             let (result, veto_end) = self.tally_target(id, &reports, position, now);
             deadlines.extend(veto_end);
-            if self.health.update_unprobeable(id, &peers, now) {
+
+            let is_unprobeable = self.health.update_unprobeable(id, &peers, now);
+            let grace_end = if is_unprobeable && result.is_some() {
+                self.health.peer_vote_deadline(id, now)
+            } else {
+                None
+            };
+            deadlines.extend(grace_end);
+
+            if is_unprobeable && grace_end.is_none() {
                 unprobeable.push((id, result, peers));
             } else {
                 deadlines.extend(self.apply_vote(id, result, &peers, now));

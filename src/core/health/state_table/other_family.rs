@@ -7,7 +7,7 @@ use super::records::PeerDetails;
 use super::{FleetVerdict, HealthTable, HealthTableEntry};
 use crate::health::isolation_detector::FAILURE_WINDOW;
 use crate::health::target::TargetId;
-use crate::health::unprobeable::Connectivity;
+use crate::health::unprobeable::{Connectivity, VOTE_GRACE};
 use crate::health::verdict::Verdict;
 
 impl HealthTable {
@@ -24,6 +24,7 @@ impl HealthTable {
             let status = &entry.record.status;
             let is_confirmed = now >= status.since + FAILURE_WINDOW + entry.target.spec.check.interval;
             entry.peer_failure_at = (status.verdict == Verdict::Down && is_confirmed).then_some(status.since);
+            entry.peer_result_at = Some(now);
         }
 
         entry.followed_status = None;
@@ -32,6 +33,12 @@ impl HealthTable {
         entry.has_been_probed |= has_own_result || peers.has_result || has_restored_failure;
         entry.is_unprobeable = !peers.has_result && (tracker.is_unprobeable() || is_cut_off);
         entry.is_unprobeable
+    }
+
+    /// Returns until when the votes of peers that have just lost their results decide, because the error may be brief.
+    pub(crate) fn peer_vote_deadline(&self, id: TargetId, now: Instant) -> Option<Instant> {
+        let deadline = self.entry(id).peer_result_at? + VOTE_GRACE;
+        (now < deadline).then_some(deadline)
     }
 
     /// Call this after counting the votes on the cluster's other targets. Returns `false` if the other family says

@@ -102,6 +102,7 @@ impl HealthTableEntry {
             failure_restored_at: None,
             is_unprobeable: false,
             has_peer_result: false,
+            peer_result_at: None,
             peer_failure_at: None,
             is_vote_withdrawn: false,
             has_been_probed: false,

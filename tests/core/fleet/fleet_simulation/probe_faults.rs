@@ -649,3 +649,30 @@ fn only_member_with_ipv6_loses_it_without_emptying_the_aaaa_answers() {
         assert_eq!(count_answering(&simulation, "2001:db8::11"), 0);
     }
 }
+
+#[test]
+fn brief_error_of_the_only_member_with_ipv6_returns_no_dead_address() {
+    let address = Scope::Address("2001:db8::11".parse().unwrap());
+    let mut simulation = start_fleet(2, Vec::new());
+    simulation.add_fault(fault(FaultKind::NoRoute, Scope::Ipv6, 0b01));
+    simulation.add_fault(fault(FaultKind::NodeFails, address, 0b11));
+    simulation.run_for(REMOVAL_SECS).unwrap();
+
+    simulation.brief_errors = Some((1, ProbeResult::NoRoute("no route".into()), simulation.second + 2));
+    simulation.run_for(10).unwrap();
+}
+
+#[test]
+fn brief_isolation_does_not_resolve_the_alert_for_a_missing_route() {
+    let mut simulation = start_fleet(1, Vec::new());
+    simulation.add_fault(fault(FaultKind::NoRoute, Scope::Node(22), 1));
+    simulation.run_for(20).unwrap();
+
+    simulation.add_fault(fault(FaultKind::NoRoute, Scope::Ipv6, 1));
+    simulation.run_for(3).unwrap();
+    simulation.faults.pop();
+    for second in 0..20 {
+        simulation.run_for(1).unwrap();
+        assert!(simulation.reports_missing_results(0), "after {second} s");
+    }
+}

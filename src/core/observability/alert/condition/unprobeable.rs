@@ -71,7 +71,8 @@ pub(super) fn blocked_canaries_condition(
     now: Instant,
     unix_time: Duration,
 ) -> Option<AlertCondition> {
-    let was_isolated = snapshot.isolation_ended_at.is_some_and(|time| now < time + CANARY_GRACE_PERIOD);
+    let was_isolated =
+        snapshot.last_isolation.as_ref().is_some_and(|last| now < last.end + CANARY_GRACE_PERIOD);
     if was_isolated || snapshot.isolated_since.is_some() {
         return None;
     }
@@ -116,8 +117,12 @@ fn find_local_errors<'s>(
     }
 
     let errors = state.local.uncovered_errors.as_ref()?;
-    let since = snapshot.isolation_ended_at.map_or(errors.since, |ended_at| ended_at.max(errors.since));
-    let age = now.saturating_duration_since(since);
+    let isolated_for = match &snapshot.last_isolation {
+        Some(last) => last.end.saturating_duration_since(last.start.max(errors.since)),
+        None => Duration::ZERO,
+    };
+
+    let age = now.saturating_duration_since(errors.since + isolated_for);
     (age >= state.target.spec.check.interval + LOCAL_ERRORS_GRACE_PERIOD)
         .then_some((age, Some(&errors.cause.message)))
 }
