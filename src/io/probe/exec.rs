@@ -87,6 +87,7 @@ pub(super) async fn probe_exec(
     // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
     // after waiting for a slot, so when many targets fail at once, all of them are detected.
     let mut output = CapturedOutput::default();
+    let lacked_family = lacks_family(spec.probe_addr.ip());
     let run_result = deadline.restart().run_step(LAYER, run_command(spec, check, &mut output)).await;
     match &run_result {
         Err(ProbeError::Target(_)) => _ = target_state.consecutive_timeouts.fetch_add(1, Relaxed),
@@ -113,7 +114,11 @@ pub(super) async fn probe_exec(
         details.push(ProbeDetail::Load { used });
     }
 
-    if lacks_family(spec.probe_addr.ip()) { state.apply_missing_route(result, check) } else { result }
+    // The routes may have changed while the command ran.
+    let lacks_now = || lacks_family(spec.probe_addr.ip());
+    let had_no_route =
+        if result.is_ok() { lacked_family && lacks_now() } else { lacked_family || lacks_now() };
+    if had_no_route { state.apply_missing_route(result, check) } else { result }
 }
 
 /// Joins a failure summary and a line of stderr. Either may be empty.

@@ -172,11 +172,12 @@ impl Publisher {
     }
 
     /// Returns, for IPv4 and IPv6, whether this server has lost its own connectivity. A suspected loss counts
-    /// only without peers, because their votes otherwise settle it.
+    /// only if no peer has a result in that family, because the votes otherwise settle it.
     pub(super) fn isolated_families(&self) -> [bool; 2] {
-        let has_no_peers = self.fleet.quorum.peers.is_empty();
-        self.isolation.levels.map(|isolation| {
-            isolation == IsolationLevel::Confirmed || isolation == IsolationLevel::Suspected && has_no_peers
+        IpFamily::ALL.map(|family| match self.isolation.levels[family as usize] {
+            IsolationLevel::None => false,
+            IsolationLevel::Suspected => !self.health.has_peer_result_in(family),
+            IsolationLevel::Confirmed => true,
         })
     }
 

@@ -56,6 +56,7 @@ impl Publisher {
             deadlines.extend(grace_end);
 
             if is_unprobeable && grace_end.is_none() {
+                deadlines.extend(self.health.peer_failure_deadline(id));
                 unprobeable.push((id, result, peers));
             } else {
                 deadlines.extend(self.apply_vote(id, result, &peers, now));

@@ -7,8 +7,10 @@ use super::records::PeerDetails;
 use super::{FleetVerdict, HealthTable, HealthTableEntry};
 use crate::health::isolation_detector::FAILURE_WINDOW;
 use crate::health::target::TargetId;
+use crate::health::target_status::MAX_VERDICT_AGE;
 use crate::health::unprobeable::{Connectivity, VOTE_GRACE};
 use crate::health::verdict::Verdict;
+use crate::topology::cluster::IpFamily;
 
 impl HealthTable {
     /// Records and returns whether no nameserver can probe the target.
@@ -25,6 +27,8 @@ impl HealthTable {
             let is_confirmed = now >= status.since + FAILURE_WINDOW + entry.target.spec.check.interval;
             entry.peer_failure_at = (status.verdict == Verdict::Down && is_confirmed).then_some(status.since);
             entry.peer_result_at = Some(now);
+        } else if entry.peer_result_at.is_some_and(|time| now >= time + MAX_VERDICT_AGE) {
+            entry.peer_failure_at = None;
         }
 
         entry.followed_status = None;
@@ -39,6 +43,16 @@ impl HealthTable {
     pub(crate) fn peer_vote_deadline(&self, id: TargetId, now: Instant) -> Option<Instant> {
         let deadline = self.entry(id).peer_result_at? + VOTE_GRACE;
         (now < deadline).then_some(deadline)
+    }
+
+    /// Returns when a failure that only peers have seen no longer keeps the target from following the other family.
+    pub(crate) fn peer_failure_deadline(&self, id: TargetId) -> Option<Instant> {
+        let entry = self.entry(id);
+        entry.peer_failure_at.and(entry.peer_result_at).map(|time| time + MAX_VERDICT_AGE)
+    }
+
+    pub(crate) fn has_peer_result_in(&self, family: IpFamily) -> bool {
+        self.entries.iter().any(|entry| entry.has_peer_result && entry.target.family() == family)
     }
 
     /// Call this after counting the votes on the cluster's other targets. Returns `false` if the other family says

@@ -295,7 +295,7 @@ impl ProbeFaultSimulation {
     /// Adds what must change no answer: a brief local error, or an update of another name.
     fn add_noise(&mut self) {
         let member = self.rng.next_below(self.members.len());
-        if self.second % 25 == 0 {
+        if self.second.is_multiple_of(25) {
             let result = match self.rng.next_bool(50) {
                 true => ProbeResult::Local("UNKNOWN".into()),
                 false => ProbeResult::NoRoute("no route".into()),
@@ -643,6 +643,7 @@ fn only_member_with_ipv6_loses_it_without_emptying_the_aaaa_answers() {
         simulation.run_for(20).unwrap();
         assert_eq!(count_answering(&simulation, "2001:db8::11"), 2);
         assert_eq!(count_answering(&simulation, "2001:db8::12"), 0);
+        assert!(simulation.reports_missing_results(1));
 
         simulation.add_fault(fault(FaultKind::NodeFails, SINGAPORE, 0b11));
         simulation.run_for(6).unwrap();
@@ -675,4 +676,18 @@ fn brief_isolation_does_not_resolve_the_alert_for_a_missing_route() {
         simulation.run_for(1).unwrap();
         assert!(simulation.reports_missing_results(0), "after {second} s");
     }
+}
+
+#[test]
+fn failure_that_only_a_former_peer_saw_expires() {
+    let address = Scope::Address("2001:db8::11".parse().unwrap());
+    let mut simulation = start_fleet(2, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b01)]);
+    simulation.add_fault(fault(FaultKind::NodeFails, address, 0b11));
+    simulation.run_for(REMOVAL_SECS).unwrap();
+
+    simulation.members.truncate(1);
+    simulation.run_for(590).unwrap();
+    assert_eq!(count_answering(&simulation, "2001:db8::11"), 0);
+    simulation.run_for(40).unwrap();
+    assert_eq!(count_answering(&simulation, "2001:db8::11"), 1);
 }
