@@ -252,10 +252,15 @@ fn script_without_a_route_follows_the_other_family() {
     run(&mut sim, 20, &[]);
     let lost = ("ipv6", Fault::NoRoute);
     run_checking(&mut sim, 10, &[lost], keeps_singapore);
+    assert_eq!(alerts(&sim), [AlertKind::VantageInDoubt].into());
+
     run(&mut sim, 3, &[lost, ("sin", Fault::Timeout)]);
     assert_eq!(answers(&sim), [FRANKFURT; 2]);
     run(&mut sim, 60, &[lost]);
     keeps_singapore(&sim);
+
+    run_checking(&mut sim, 40, &[], keeps_singapore);
+    assert_eq!(alerts(&sim), [].into());
 }
 
 #[test]

@@ -90,10 +90,13 @@ impl ProbeScheduler {
 
         let mut unprobeable = TargetFraction::default();
         let mut without_route = 0;
-        for scheduled in self
-            .family_targets(family)
-            .filter(|scheduled| scheduled.is_probed_directly() && (!reaches_any || was_reached(scheduled)))
-        {
+        for scheduled in self.family_targets(family) {
+            // A command counts only while it lacks a route.
+            let needs_network = scheduled.is_probed_directly() || scheduled.local_error.is_some();
+            if !needs_network || reaches_any && !was_reached(scheduled) {
+                continue;
+            }
+
             unprobeable.total += 1;
             unprobeable.count += usize::from(scheduled.local_error.is_some());
             without_route +=
