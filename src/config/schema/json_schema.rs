@@ -71,10 +71,8 @@ fn table_json_schema(table: &TableSchema) -> Value {
 
 /// `entries` holds all definitions of the key, of which there are several if it depends on `kind`.
 fn property_json_schema(entries: &[&KeySchema]) -> Value {
-    let mut schema = match entries {
-        [only] => value_json_schema(&only.value_type),
-        several => union_json_schema(several.iter().map(|key| &key.value_type)),
-    };
+    let mut schema = union_json_schema(entries.iter().map(|key| key_json_schema(key, entries)));
+
     let descriptions = entries.iter().map(|key| {
         let kinds = if entries.len() > 1 { format!("{}: ", key.kinds.join(", ")) } else { String::new() };
         format!("{kinds}{} ({})", replace_links_with_paths(key.description), key.value_type.describe())
@@ -87,22 +85,29 @@ fn property_json_schema(entries: &[&KeySchema]) -> Value {
         descriptions.push(format!("In edition {}, the default is `{latest}`.", Edition::LATEST));
     }
     schema["description"] = json!(descriptions.join("\n\n"));
-    // Programs rely on `default` for files without `edition`.
-    if let [key] = entries
+    schema
+}
+
+/// Includes the default, unless another of the key's `entries` has the same type.
+fn key_json_schema(key: &KeySchema, entries: &[&KeySchema]) -> Value {
+    let mut schema = value_json_schema(&key.value_type);
+    let is_unique = entries.len() == 1
+        || entries.iter().filter(|other| value_json_schema(&other.value_type) == schema).count() == 1;
+
+    // Programs rely on `default` for files without `edition`. Every default is valid both as TOML and as JSON.
+    if is_unique
         && let Some(default) = key.default_in(Edition::V1)
+        && let Ok(default) = serde_json::from_str::<Value>(&key.value_type.format_toml_value(default))
     {
-        // Every default is valid both as TOML and as JSON.
-        if let Ok(default) = serde_json::from_str::<Value>(&key.value_type.format_toml_value(default)) {
-            schema["default"] = default;
-        }
+        schema["default"] = default;
     }
     schema
 }
 
-/// Returns a JSON Schema that accepts any of `value_types`, without duplicate alternatives.
-fn union_json_schema<'f>(value_types: impl Iterator<Item = &'f ValueType>) -> Value {
+/// Returns a JSON Schema that accepts any of `schemas`, without duplicate alternatives.
+fn union_json_schema(schemas: impl Iterator<Item = Value>) -> Value {
     let mut all: Vec<Value> = Vec::new();
-    for schema in value_types.map(value_json_schema) {
+    for schema in schemas {
         if !all.contains(&schema) {
             all.push(schema);
         }
@@ -137,7 +142,7 @@ fn value_json_schema(value_type: &ValueType) -> Value {
         ValueType::NonEmptyList(element) => {
             json!({ "type": "array", "items": value_json_schema(element), "minItems": 1 })
         }
-        ValueType::AnyOf(value_types) => union_json_schema(value_types.iter()),
+        ValueType::AnyOf(value_types) => union_json_schema(value_types.iter().map(value_json_schema)),
         ValueType::Table(nested) => table_json_schema(nested),
         ValueType::Map(_, element) => {
             json!({ "type": "object", "additionalProperties": value_json_schema(element) })
