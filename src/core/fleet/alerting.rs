@@ -60,10 +60,8 @@ pub struct StoredAlerts {
     pub standalone: BTreeSet<Arc<str>>,
 }
 
-/// What the caller of a step must log, pass on and store.
+/// What the caller of [`AlertCoordinator::dispatch`] must log and pass on.
 pub struct AlertActions {
-    /// The notifications that became due, whichever member sends them.
-    pub due: Vec<Notification>,
     /// The summaries of the notifications that a peer has already delivered.
     pub skipped: Vec<String>,
     /// All firing alerts, for receivers that take them as a set, or `None` if they are unchanged.
@@ -75,6 +73,8 @@ pub struct AlertCoordinator {
     dedup: AlertDeduplicator,
     flapping: FlapMonitor,
     cache: HealthConditionCache,
+    /// The manager's revision that [`ActiveAlerts`] shows.
+    shown_revision: Option<u64>,
     /// The manager's revision when its alerts were last passed on, and whether this server was in a fleet then.
     last_shared: Option<(u64, bool)>,
     stored: Arc<StoredAlerts>,
@@ -94,6 +94,7 @@ impl AlertCoordinator {
             dedup,
             flapping: FlapMonitor::from_stored(&stored.reported, time.instant),
             cache: HealthConditionCache::default(),
+            shown_revision: None,
             last_shared: None,
             stored,
             stored_revisions: None,
@@ -104,20 +105,36 @@ impl AlertCoordinator {
         self.manager.set_timing(timing);
     }
 
-    /// Updates `active`, and queues the notifications that are this server's to send. `server_conditions` are those
-    /// that no snapshot shows, such as a rejected reload. A member must have tried to join before its first step.
-    pub fn step(
+    /// Updates `active`, and returns the notifications that became due, whichever member sends them.
+    /// `server_conditions` are those that no snapshot shows, such as a rejected reload.
+    #[must_use]
+    pub fn evaluate(
         &mut self,
         snapshot: &Arc<Snapshot>,
         server_conditions: Vec<AlertCondition>,
         active: &ActiveAlerts,
+        time: CurrentTime,
+    ) -> Vec<Notification> {
+        self.update_conditions(snapshot, server_conditions, active, time);
+        let due = self.manager.tick(time.unix_time);
+
+        let revision = self.manager.revision();
+        if self.shown_revision.replace(revision) != Some(revision) {
+            active.set_stages(self.manager.stages());
+        }
+        due
+    }
+
+    /// Queues the notifications that are this server's to send. Call it after every evaluation, once the events for
+    /// `due` are published, because a receiver may query the API as soon as it is notified. A member must have tried to
+    /// join before the first call.
+    pub fn dispatch(
+        &mut self,
+        due: Vec<Notification>,
         queues: &dyn NotifierQueues,
         fleet: &mut impl MemberAccess,
         time: CurrentTime,
     ) -> AlertActions {
-        self.update_conditions(snapshot, server_conditions, active, time);
-        let due = self.manager.tick(time.unix_time);
-
         if self.last_shared.is_none() {
             let has_been_member = fleet.with_member(|member, _| !member.is_new_member()).unwrap_or(false);
             // Earlier releases did not store which groups were reported outside a fleet, and each member reported a
@@ -136,8 +153,7 @@ impl AlertCoordinator {
         if is_in_fleet {
             self.dedup.follow_alerts(&self.manager);
         }
-        let DispatchActions { gossip, skipped } =
-            self.dedup.dispatch(due.clone(), reports, queues, time.instant);
+        let DispatchActions { gossip, skipped } = self.dedup.dispatch(due, reports, queues, time.instant);
         if !gossip.is_empty() {
             fleet.with_member(|member, time| {
                 gossip
@@ -148,12 +164,11 @@ impl AlertCoordinator {
 
         let current = (self.manager.revision(), is_in_fleet);
         let firing = (self.last_shared.replace(current) != Some(current)).then(|| {
-            active.set_stages(self.manager.stages());
             let mark_shared =
                 |alert: Alert| Alert { is_shared: is_in_fleet && !alert.identity.is_server_local(), ..alert };
             self.manager.firing_alerts().into_iter().map(mark_shared).collect()
         });
-        AlertActions { due, skipped, firing }
+        AlertActions { skipped, firing }
     }
 
     /// Returns the state to store, if it has changed.
