@@ -2,6 +2,7 @@
 //! ([`ProbeScheduler`](super::scheduler::ProbeScheduler)).
 
 pub mod changed_checks;
+mod coverage;
 mod other_family;
 pub(crate) mod records;
 mod reload;
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::coverage::ResultCoverage;
 use super::certificate::CertificateExpiry;
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
@@ -23,7 +25,6 @@ use super::scheduler::ProbeListEntry;
 use super::state_machine::VerdictTracker;
 use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
 use super::target_status::{StoredVerdict, TargetVerdict};
-use super::unprobeable::Connectivity;
 use super::verdict::{DatedVerdict, Verdict};
 use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 use crate::topology::member_set::MemberSet;
@@ -55,19 +56,7 @@ struct HealthTableEntry {
     failed_at: Option<Instant>,
     /// When a down status was restored from the previous run.
     failure_restored_at: Option<Instant>,
-    /// Whether no nameserver can probe the target.
-    is_unprobeable: bool,
-    /// See [`PeerDetails::has_result`](records::PeerDetails::has_result).
-    has_peer_result: bool,
-    /// When a peer was last known to have a result.
-    peer_result_at: Option<Instant>,
-    /// Since when the target had been down at that time.
-    peer_failure_at: Option<Instant>,
-    /// Whether this nameserver abstains because its verdict is [outdated](super::unprobeable), and a peer has had a
-    /// result since.
-    is_vote_withdrawn: bool,
-    /// Whether any nameserver has had a result for the target since this process started, or a failure was restored.
-    has_been_probed: bool,
+    coverage: ResultCoverage,
     /// The status of the node's address in the [other family](other_family), if the target follows it.
     followed_status: Option<DatedVerdict>,
     /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
@@ -421,24 +410,16 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Call this before counting the votes. A withdrawn vote does not return with the peer's next fault, because it is
-    /// still the older one.
+    /// Call this before counting the votes.
     pub(crate) fn withdraw_outdated_vote(&mut self, target: TargetId, has_peer_result: bool) {
         let entry = &mut self.entries[target.0 as usize];
-        entry.is_vote_withdrawn =
-            entry.status.tracker.is_outdated() && (entry.is_vote_withdrawn || has_peer_result);
+        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, has_peer_result);
     }
 
     /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
         let entry = self.entry(target);
-        let is_cut_off = match entry.status.tracker.connectivity() {
-            // The votes settle a suspicion, unless this would be the only one.
-            Connectivity::FamilySuspected => entry.is_unprobeable,
-            connectivity => connectivity.is_lost(),
-        };
-
-        if entry.is_starting() || entry.is_vote_withdrawn || is_cut_off {
+        if entry.is_starting() || entry.coverage.must_abstain(entry.status.tracker.connectivity()) {
             return TargetVote::default();
         }
         TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
@@ -485,7 +466,7 @@ impl HealthTable {
         let entry = &mut self.entries[target.0 as usize];
         let previous = entry.fleet_verdict.take();
         let last_result = match previous {
-            Some(previous) if entry.is_vote_withdrawn => Some(previous.member.to_quorum_result()),
+            Some(previous) if entry.coverage.is_vote_withdrawn() => Some(previous.member.to_quorum_result()),
             _ => None,
         };
         let Some(QuorumResult {
@@ -689,7 +670,10 @@ impl HealthTable {
             if let Some(status) = old.and_then(|old| old.to_target_verdict(now))
                 && entry.status.tracker.verdict() == Verdict::Unknown
             {
-                entry.failure_restored_at = (!status.tracker.is_passing()).then_some(now);
+                if !status.tracker.is_passing() {
+                    entry.failure_restored_at = Some(now);
+                    entry.coverage.record_restored_failure();
+                }
                 entry.status = status;
                 entry.use_local_status();
             }

@@ -7,8 +7,7 @@ use super::records::PeerDetails;
 use super::{FleetVerdict, HealthTable, HealthTableEntry};
 use crate::health::isolation_detector::FAILURE_WINDOW;
 use crate::health::target::TargetId;
-use crate::health::target_status::MAX_VERDICT_AGE;
-use crate::health::unprobeable::{Connectivity, VOTE_GRACE};
+use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::IpFamily;
 
@@ -16,49 +15,31 @@ impl HealthTable {
     /// Records and returns whether no nameserver can probe the target.
     pub(crate) fn update_unprobeable(&mut self, id: TargetId, peers: &PeerDetails, now: Instant) -> bool {
         let entry = &mut self.entries[id.0 as usize];
-        let tracker = &entry.status.tracker;
-        let is_cut_off =
-            tracker.connectivity() != Connectivity::Working && tracker.raw_verdict().verdict != Verdict::Up;
-        let has_own_result = tracker.has_result() && !tracker.is_unprobeable() && !is_cut_off;
-
-        if entry.has_peer_result {
-            // A failure just before the last vote may have been that of the peer's network.
-            let status = &entry.record.status;
-            let is_confirmed = now >= status.since + FAILURE_WINDOW + entry.target.spec.check.interval;
-            entry.peer_failure_at = (status.verdict == Verdict::Down && is_confirmed).then_some(status.since);
-            entry.peer_result_at = Some(now);
-        } else if entry.peer_result_at.is_some_and(|time| now >= time + MAX_VERDICT_AGE) {
-            entry.peer_failure_at = None;
-        }
+        let min_failure_age = FAILURE_WINDOW + entry.target.spec.check.interval;
+        entry.coverage.remember_peer_result(&entry.record.status, min_failure_age, now);
+        entry.coverage.update_source(&entry.status.tracker, peers.has_result);
 
         entry.followed_status = None;
-        entry.has_peer_result = peers.has_result;
-        let has_restored_failure = entry.failure_restored_at.is_some();
-        entry.has_been_probed |= has_own_result || peers.has_result || has_restored_failure;
-        entry.is_unprobeable = !peers.has_result && (tracker.is_unprobeable() || is_cut_off);
-        entry.is_unprobeable
+        entry.coverage.is_unprobeable()
     }
 
-    /// Returns until when the votes of peers that have just lost their results decide, because the error may be brief.
+    /// Returns `None` once the votes of peers that have lost their results no longer decide.
     pub(crate) fn peer_vote_deadline(&self, id: TargetId, now: Instant) -> Option<Instant> {
-        let deadline = self.entry(id).peer_result_at? + VOTE_GRACE;
-        (now < deadline).then_some(deadline)
+        self.entry(id).coverage.peer_vote_deadline().filter(|deadline| now < *deadline)
     }
 
-    /// Returns when a failure that only peers have seen no longer keeps the target from following the other family.
     pub(crate) fn peer_failure_deadline(&self, id: TargetId) -> Option<Instant> {
-        let entry = self.entry(id);
-        entry.peer_failure_at.and(entry.peer_result_at).map(|time| time + MAX_VERDICT_AGE)
+        self.entry(id).coverage.peer_failure_deadline()
     }
 
     pub(crate) fn has_peer_result_in(&self, family: IpFamily) -> bool {
-        self.entries.iter().any(|entry| entry.has_peer_result && entry.target.family() == family)
+        self.entries.iter().any(|entry| entry.coverage.has_peer_result() && entry.target.family() == family)
     }
 
     /// Call this after counting the votes on the cluster's other targets. Returns `false` if the other family says
     /// nothing about the address.
     pub(crate) fn follow_other_family(&mut self, id: TargetId) -> bool {
-        let known = self.other_family_entries(id).filter(|other| !other.is_unprobeable);
+        let known = self.other_family_entries(id).filter(|other| !other.coverage.is_unprobeable());
         let best = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down);
         let Some(other) = best else { return false };
         let member = other.member_verdict();
@@ -104,7 +85,9 @@ impl HealthTableEntry {
             Connectivity::Lost => return false,
             // This server reaches the family, so the cause may be the address's own, such as a null route. A broken
             // script may affect all addresses, which would leave one by one if they followed only failures.
-            Connectivity::Working if self.has_been_probed && !(lacks_route && has_other_failed) => {
+            Connectivity::Working
+                if self.coverage.has_been_probed() && !(lacks_route && has_other_failed) =>
+            {
                 return false;
             }
             Connectivity::Working | Connectivity::FamilySuspected | Connectivity::FamilyLost => {}
@@ -112,7 +95,7 @@ impl HealthTableEntry {
 
         // If the addresses already differed at the last result, one says nothing about the other.
         let Some(last_success) = tracker.failure_timeline().last_success else {
-            return has_other_failed || other_verdict.recovered_at >= self.peer_failure_at;
+            return has_other_failed || other_verdict.recovered_at >= self.coverage.peer_failure_at();
         };
         match (self.status.up_or_down(), has_other_failed) {
             (Some(Verdict::Up), true) => other.record.status.since >= last_success,

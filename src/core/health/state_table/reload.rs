@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
+use super::coverage::ResultCoverage;
 use super::{HealthTable, HealthTableEntry};
 use crate::health::first_success::{FirstSuccess, UpHistory};
 use crate::health::probe_details::SelfReport;
@@ -100,12 +101,7 @@ impl HealthTableEntry {
             fleet_verdict: None,
             failed_at: None,
             failure_restored_at: None,
-            is_unprobeable: false,
-            has_peer_result: false,
-            peer_result_at: None,
-            peer_failure_at: None,
-            is_vote_withdrawn: false,
-            has_been_probed: false,
+            coverage: ResultCoverage::default(),
             followed_status: None,
             handoff_expiry: None,
             first_success,

@@ -1,0 +1,119 @@
+//! Tracks which nameservers have a current result for a target, and whether this one votes on it.
+
+use std::time::{Duration, Instant};
+
+use crate::health::state_machine::VerdictTracker;
+use crate::health::target_status::MAX_VERDICT_AGE;
+use crate::health::unprobeable::{Connectivity, VOTE_GRACE};
+use crate::health::verdict::{DatedVerdict, Verdict};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ResultCoverage {
+    source: ResultSource,
+    last_peer_result: Option<PeerResult>,
+    /// Whether this nameserver abstains because its verdict is [outdated](crate::health::unprobeable), and a peer has
+    /// had a result since.
+    is_vote_withdrawn: bool,
+    /// Whether any nameserver has had a result since this process started, or a failure was restored.
+    has_been_probed: bool,
+}
+
+/// Who can probe the target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ResultSource {
+    /// Only this nameserver, whose first result may be pending.
+    #[default]
+    Local,
+    /// A peer, and perhaps this nameserver too.
+    Peer,
+    Nobody,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PeerResult {
+    /// When a peer was last known to have a result.
+    at: Instant,
+    /// Since when the target had been down at that time.
+    down_since: Option<Instant>,
+}
+
+impl ResultCoverage {
+    /// Call this before counting the votes. A withdrawn vote does not return with the peer's next fault, because it is
+    /// still the older one.
+    pub(super) fn withdraw_outdated_vote(&mut self, tracker: &VerdictTracker, has_peer_result: bool) {
+        self.is_vote_withdrawn = tracker.is_outdated() && (self.is_vote_withdrawn || has_peer_result);
+    }
+
+    /// Remembers the `status` that the peers' results have supported until now. A failure that is younger than
+    /// `min_failure_age` may be that of a peer's network.
+    pub(super) fn remember_peer_result(
+        &mut self,
+        status: &DatedVerdict,
+        min_failure_age: Duration,
+        now: Instant,
+    ) {
+        if self.has_peer_result() {
+            let is_down = status.verdict == Verdict::Down && now >= status.since + min_failure_age;
+            self.last_peer_result = Some(PeerResult { at: now, down_since: is_down.then_some(status.since) });
+        } else {
+            self.last_peer_result.take_if(|last| now >= last.at + MAX_VERDICT_AGE);
+        }
+    }
+
+    pub(super) fn update_source(&mut self, tracker: &VerdictTracker, has_peer_result: bool) {
+        let is_cut_off =
+            tracker.connectivity() != Connectivity::Working && tracker.raw_verdict().verdict != Verdict::Up;
+        let can_probe = !tracker.is_unprobeable() && !is_cut_off;
+
+        self.has_been_probed |= has_peer_result || can_probe && tracker.has_result();
+        self.source = match (has_peer_result, can_probe) {
+            (true, _) => ResultSource::Peer,
+            (false, true) => ResultSource::Local,
+            (false, false) => ResultSource::Nobody,
+        };
+    }
+
+    pub(super) fn record_restored_failure(&mut self) {
+        self.has_been_probed = true;
+    }
+
+    /// Returns whether this nameserver has no result that the fleet can use.
+    pub(super) fn must_abstain(&self, connectivity: Connectivity) -> bool {
+        // The votes settle a suspicion, unless this would be the only one.
+        let is_unsettled = connectivity == Connectivity::FamilySuspected && self.is_unprobeable();
+        self.is_vote_withdrawn || connectivity.is_lost() || is_unsettled
+    }
+
+    pub(super) fn is_vote_withdrawn(&self) -> bool {
+        self.is_vote_withdrawn
+    }
+
+    /// Returns whether no nameserver can probe the target.
+    pub(super) fn is_unprobeable(&self) -> bool {
+        self.source == ResultSource::Nobody
+    }
+
+    pub(super) fn has_peer_result(&self) -> bool {
+        self.source == ResultSource::Peer
+    }
+
+    pub(super) fn has_been_probed(&self) -> bool {
+        self.has_been_probed
+    }
+
+    /// Returns until when the votes of peers that have just lost their results decide, because the error may be brief.
+    pub(super) fn peer_vote_deadline(&self) -> Option<Instant> {
+        self.last_peer_result.map(|last| last.at + VOTE_GRACE)
+    }
+
+    /// Returns since when the target had been down when a peer last had a result.
+    pub(super) fn peer_failure_at(&self) -> Option<Instant> {
+        self.last_peer_result?.down_since
+    }
+
+    /// Returns when that failure no longer keeps the target from following the other family.
+    pub(super) fn peer_failure_deadline(&self) -> Option<Instant> {
+        let last = self.last_peer_result?;
+        last.down_since.is_some().then(|| last.at + MAX_VERDICT_AGE)
+    }
+}
