@@ -152,6 +152,8 @@ pub enum EventPayload {
         /// `IPv4` or `IPv6`.
         family: String,
         #[serde(skip)]
+        follows_other_family: bool,
+        #[serde(skip)]
         failed_targets: TargetFraction,
         #[serde(skip)]
         failing_canaries: TargetFraction,
@@ -348,7 +350,7 @@ impl EventPayload {
             EventPayload::Isolation { network_error: Some(error), .. } => {
                 format!("{error}; using the last known health status")
             }
-            EventPayload::Isolation { family, failing_canaries, .. } if failing_canaries.total == 0 => {
+            EventPayload::Isolation { family, follows_other_family: true, .. } => {
                 format!(
                     "possible network isolation: no node is reachable over {family}, so these addresses follow \
                      their nodes' results in the other address family"

@@ -60,6 +60,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
         emit(EventPayload::Isolation {
             is_suspected: isolation.began,
             family: isolation.family.name().into(),
+            follows_other_family: isolation.follows_other_family,
             failed_targets: isolation.recently_failed,
             failing_canaries: isolation.failing_canaries,
             network_error: isolation.connectivity_loss.as_ref().map(ToString::to_string),

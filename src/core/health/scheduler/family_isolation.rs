@@ -90,6 +90,7 @@ impl ProbeScheduler {
         self.pending_report.isolation_events.push(IsolationEvent {
             family,
             began: is_suspected,
+            follows_other_family: true,
             recently_failed: TargetFraction { count: if is_suspected { total } else { 0 }, total },
             failing_canaries: TargetFraction::default(),
             connectivity_loss: None,

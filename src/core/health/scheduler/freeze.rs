@@ -65,6 +65,7 @@ impl ProbeScheduler {
             self.pending_report.isolation_events.push(IsolationEvent {
                 family,
                 began: isolated_before.is_none(),
+                follows_other_family: false,
                 recently_failed,
                 failing_canaries,
                 connectivity_loss,

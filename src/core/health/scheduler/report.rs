@@ -66,6 +66,8 @@ pub struct IsolationEvent {
     pub family: IpFamily,
     /// Whether the isolation began rather than ended.
     pub began: bool,
+    /// Whether the family's addresses follow the other family's results, instead of keeping their last status.
+    pub follows_other_family: bool,
     /// The targets that failed recently.
     pub recently_failed: TargetFraction,
     /// The canaries that fail.
