@@ -104,10 +104,7 @@ fn describe_problems(target: &TargetStatus) -> String {
         target.certificate_notice().map(|notice| format!("certificate {notice}")),
         target.follows_other_family.then(|| {
             let family = if target.address.contains(':') { "IPv4" } else { "IPv6" };
-            match target.warning {
-                Some(_) => format!("follows the node's {family} result"),
-                None => format!("cannot be probed, so it follows the node's {family} result"),
-            }
+            format!("has no result of its own, and follows the node's {family} result")
         }),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
