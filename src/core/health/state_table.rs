@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::coverage::ResultCoverage;
+use self::records::PeerDetails;
 use super::certificate::CertificateExpiry;
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
@@ -411,9 +412,9 @@ impl HealthTable {
     }
 
     /// Call this before counting the votes.
-    pub(crate) fn withdraw_outdated_vote(&mut self, target: TargetId, has_peer_result: bool) {
+    pub(crate) fn withdraw_outdated_vote(&mut self, target: TargetId, peers: &PeerDetails) {
         let entry = &mut self.entries[target.0 as usize];
-        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, has_peer_result);
+        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, &entry.self_report, peers);
     }
 
     /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.

@@ -25,8 +25,8 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::lookup_failure::{LookupError, LookupFailure, LookupFault};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::NamedHost;
+use steerdns_core::health::verdict::RESOLVE_LAYER;
 
-const LAYER: &str = "resolve";
 /// How long one resolver may take. hickory retransmits the query in the meantime.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for one query over TCP, including the connection. No probe waits for such a query.
@@ -122,7 +122,7 @@ impl TargetResolver {
         let state = lock_ignore_poison(state).clone();
         details.push(ProbeDetail::StaleLookup(state.stale_lookup_error()));
         if let Some(error) = state.target_error() {
-            return Err(ProbeError::at_layer(LAYER, &error.message));
+            return Err(ProbeError::at_layer(RESOLVE_LAYER, &error.message));
         }
 
         let Some(cached) = state.recent_lookup() else {
@@ -132,7 +132,7 @@ impl TargetResolver {
             };
             return Err(ProbeError::Local(format!("cannot resolve `{}`: {reason}", hostname.name).into()));
         };
-        cached.answer.clone().map_err(|reason| ProbeError::at_layer(LAYER, reason))
+        cached.answer.clone().map_err(|reason| ProbeError::at_layer(RESOLVE_LAYER, reason))
     }
 
     async fn look_up(

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use steerdns_core::health::lookup_failure::LookupError;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::scheduler::{ProbeScheduler, SchedulerAction};
-use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
+use steerdns_core::health::verdict::{FailureCause, ProbeResult, RESOLVE_LAYER, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
 
 use crate::alerts::alert_conditions::{active_conditions, config_files};
+use crate::support::sim_fleet::exchange_votes;
 use crate::support::sim_server::SimServer;
 
 fn start_server() -> SimServer {
@@ -93,4 +94,82 @@ fn failed_resolver_is_reported_after_15_seconds() {
     sim.record_detail(&cdn, ProbeDetail::StaleLookup(None));
     sim.advance(Duration::from_secs(1));
     assert!(active_conditions(&sim).is_empty());
+}
+
+/// What a fleet member finds when it probes the CDN.
+#[derive(Clone, Copy, Debug)]
+enum CdnView {
+    Healthy,
+    /// The member's resolver has failed, and the last known addresses respond.
+    StalePass,
+    /// The member's resolver has failed, and the last known addresses do not respond.
+    StaleFailure,
+    /// The member's resolver works, but the CDN's nameservers do not.
+    LookupFails,
+    Unreachable,
+}
+
+/// Probes for 30 seconds. Returns whether each member has the CDN in rotation, which must have settled after 15.
+fn run_fleet(members: &mut [SimServer], views: &[CdnView]) -> Vec<bool> {
+    let mut history = Vec::new();
+    for _ in 0..30 {
+        for (member, view) in members.iter_mut().zip(views) {
+            member.advance(Duration::from_secs(1));
+            probe_cdn(member, *view);
+        }
+        exchange_votes(members, |_, details| details);
+        history.push(members.iter().map(has_cdn_in_rotation).collect::<Vec<_>>());
+    }
+
+    let settled = history.split_off(15);
+    assert!(settled.iter().all(|statuses| *statuses == settled[0]), "{views:?}: {settled:?}");
+    settled[0].clone()
+}
+
+fn probe_cdn(member: &mut SimServer, view: CdnView) {
+    let result = match view {
+        CdnView::Healthy | CdnView::StalePass => ProbeResult::Succeeded(Duration::from_millis(10)),
+        CdnView::LookupFails => ProbeResult::Failed(FailureCause::new(RESOLVE_LAYER, "SERVFAIL")),
+        CdnView::StaleFailure | CdnView::Unreachable => ProbeResult::Failed(FailureCause::refused("connect")),
+    };
+    let is_stale = matches!(view, CdnView::StalePass | CdnView::StaleFailure);
+    let error = is_stale.then(|| LookupError { since: member.now, message: "timed out".into() });
+
+    let cdn = member.select_targets("cdn", None).remove(0);
+    member.record_detail(&cdn, ProbeDetail::StaleLookup(error));
+    member.record_result(&cdn, result, member.now + Duration::from_secs(3));
+}
+
+fn has_cdn_in_rotation(member: &SimServer) -> bool {
+    let mut states = member.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+    states.any(|state| state.target.spec.named_host.is_some() && state.effective_verdict != Verdict::Down)
+}
+
+#[test]
+fn member_with_a_failed_resolver_yields_only_to_a_failed_lookup() {
+    use CdnView::{Healthy, LookupFails, StaleFailure, StalePass, Unreachable};
+    let cases: [(&[CdnView], bool); 8] = [
+        (&[StalePass, LookupFails], false),
+        (&[StalePass, StalePass, LookupFails], false),
+        (&[StaleFailure, StaleFailure], false),
+        (&[StalePass, StalePass], true),
+        (&[StalePass, Healthy], true),
+        (&[StalePass, Unreachable], true),
+        (&[Healthy, LookupFails], true),
+        (&[StalePass, Healthy, LookupFails], true),
+    ];
+
+    for (views, is_in_rotation) in cases {
+        let mut members: Vec<SimServer> = views.iter().map(|_| start_server()).collect();
+        members.iter_mut().for_each(SimServer::bring_all_up);
+        assert_eq!(run_fleet(&mut members, views), vec![is_in_rotation; views.len()], "{views:?}");
+
+        // The CDN recovers while the resolvers stay broken.
+        let recovered = views.iter().map(|view| match view {
+            StalePass | StaleFailure => StalePass,
+            Healthy | LookupFails | Unreachable => Healthy,
+        });
+        let recovered: Vec<CdnView> = recovered.collect();
+        assert_eq!(run_fleet(&mut members, &recovered), vec![true; views.len()], "after {views:?}");
+    }
 }

@@ -11,7 +11,7 @@ use crate::health::certificate::CertificateChange;
 use crate::health::quorum::{
     Quorum, QuorumResult, TargetVote, VoteStatus, hash_each_target, is_drain_requested, tally_votes,
 };
-use crate::health::shared_details::ClusterDetails;
+use crate::health::shared_details::{ClusterDetails, SharedDetails};
 use crate::health::state_table::records::PeerDetails;
 use crate::health::target::TargetId;
 use crate::topology::cluster::ClusterId;
@@ -42,7 +42,7 @@ impl Publisher {
         for (position, id) in targets.enumerate() {
             let peers = reports.details(position, quorum.built_at);
             self.health.expire_startup_grace(id, now);
-            self.health.withdraw_outdated_vote(id, peers.has_result);
+            self.health.withdraw_outdated_vote(id, &peers);
 
             let (result, veto_end) = self.tally_target(id, &reports, position, now);
             deadlines.extend(veto_end);
@@ -176,7 +176,10 @@ impl PeerReports<'_> {
             let shared = peer.details.and_then(|details| details.get(self.target_hashes[position]));
             let has_vote =
                 peer.votes.as_ref().is_some_and(|votes| votes[position].status != VoteStatus::Abstain);
-            details.has_result |= has_vote && shared.is_none_or(|shared| !shared.is_unprobeable);
+            if has_vote && shared.is_none_or(|shared| !shared.is_unprobeable) {
+                details.has_result = true;
+                details.has_failed_lookup |= shared.is_some_and(SharedDetails::has_failed_lookup);
+            }
 
             if let (Some(shared), Some(time)) = (shared, built_at) {
                 details.add(shared, time);

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use super::records::PeerDetails;
+use crate::health::probe_details::SelfReport;
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target_status::MAX_VERDICT_AGE;
 use crate::health::unprobeable::{Connectivity, VOTE_GRACE};
@@ -11,8 +13,7 @@ use crate::health::verdict::{DatedVerdict, Verdict};
 pub(super) struct ResultCoverage {
     source: ResultSource,
     last_peer_result: Option<PeerResult>,
-    /// Whether this nameserver abstains because its verdict is [outdated](crate::health::unprobeable), and a peer has
-    /// had a result since.
+    /// Whether this nameserver abstains because a peer's result is more recent than its own.
     is_vote_withdrawn: bool,
     /// Whether any nameserver has had a result since this process started, or a failure was restored.
     has_been_probed: bool,
@@ -38,10 +39,20 @@ struct PeerResult {
 }
 
 impl ResultCoverage {
-    /// Call this before counting the votes. A withdrawn vote does not return with the peer's next fault, because it is
-    /// still the older one.
-    pub(super) fn withdraw_outdated_vote(&mut self, tracker: &VerdictTracker, has_peer_result: bool) {
-        self.is_vote_withdrawn = tracker.is_outdated() && (self.is_vote_withdrawn || has_peer_result);
+    /// Call this before counting the votes.
+    pub(super) fn withdraw_outdated_vote(
+        &mut self,
+        tracker: &VerdictTracker,
+        report: &SelfReport,
+        peers: &PeerDetails,
+    ) {
+        // A withdrawn vote does not return with the peer's next fault, because it is still the older one.
+        let has_outdated_verdict = tracker.is_outdated() && (self.is_vote_withdrawn || peers.has_result);
+        // A hostname's last known addresses may respond although clients can no longer resolve it.
+        let has_outdated_addresses =
+            report.stale_lookup.is_some() && tracker.is_passing() && peers.has_failed_lookup;
+
+        self.is_vote_withdrawn = has_outdated_verdict || has_outdated_addresses;
     }
 
     /// Remembers the `status` that the peers' results have supported until now. A failure that is younger than
