@@ -264,6 +264,17 @@ fn script_without_a_route_follows_the_other_family() {
 }
 
 #[test]
+fn isolation_alert_says_that_only_some_addresses_follow_the_other_family() {
+    let mut sim = start_healthy("");
+    run(&mut sim, 30, &[("2001:db8:1::11", Fault::Timeout)]);
+    run(&mut sim, 10, &[("ipv6", Fault::NoRoute)]);
+
+    let conditions = active_conditions(&sim);
+    let alert = conditions.iter().find(|alert| alert.identity.kind == AlertKind::VantageInDoubt).unwrap();
+    assert!(alert.summary.contains("some addresses follow"), "{}", alert.summary);
+}
+
+#[test]
 fn silence_of_all_ipv4_addresses_is_an_outage() {
     let mut sim = start_healthy("");
     run(&mut sim, 10, &[("ipv4", Fault::Timeout)]);

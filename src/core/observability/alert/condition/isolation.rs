@@ -37,13 +37,21 @@ pub(super) fn is_covered_by_other_family(snapshot: &Snapshot) -> bool {
 }
 
 fn describe_isolation(snapshot: &Snapshot) -> String {
-    let effect = match is_covered_by_other_family(snapshot) {
-        true => "these addresses follow their nodes' results in the other address family",
-        false => "DNS responses use the last known health status",
+    let effect = if is_covered_by_other_family(snapshot) {
+        "these addresses follow their nodes' results in the other address family"
+    } else if all_targets(snapshot).any(|state| state.health.follows_other_family) {
+        "some addresses follow their nodes' results in the other address family, and the rest keep their last \
+         known health status"
+    } else {
+        "DNS responses use the last known health status"
     };
     if let Some(reason) = &snapshot.connectivity_loss {
         return format!("{reason}; {effect}");
     }
+    if snapshot.plan.isolation.canaries.is_empty() {
+        return format!("this nameserver may be isolated from the network; {effect}");
+    }
+
     let results = || all_targets(snapshot).filter_map(|state| state.local.is_failing());
     let failing = results().filter(|is_failing| *is_failing).count();
     let total = results().count();
