@@ -49,6 +49,11 @@ impl LookupFailure {
     pub fn fault(&self) -> Option<LookupFault> {
         self.fault
     }
+
+    /// Returns whether the last test query failed, so that the resolver cannot confirm an earlier finding.
+    pub fn is_resolver_failing(&self) -> bool {
+        self.evidence.0 == LookupFault::Resolver
+    }
 }
 
 #[cfg(test)]

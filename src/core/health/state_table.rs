@@ -411,10 +411,16 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Call this before counting the votes.
-    pub(crate) fn withdraw_outdated_vote(&mut self, target: TargetId, peers: &PeerDetails) {
+    /// Call this before counting the votes. Returns when to count again.
+    pub(crate) fn withdraw_outdated_vote(
+        &mut self,
+        target: TargetId,
+        peers: &PeerDetails,
+        now: Instant,
+    ) -> Option<Instant> {
         let entry = &mut self.entries[target.0 as usize];
-        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, &entry.self_report, peers);
+        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, &entry.self_report, peers, now);
+        entry.coverage.withdrawal_expiry()
     }
 
     /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.

@@ -121,6 +121,9 @@ impl TargetResolver {
 
         let state = lock_ignore_poison(state).clone();
         details.push(ProbeDetail::StaleLookup(state.stale_lookup_error()));
+        if let Some(error) = state.unconfirmed_error() {
+            return Err(ProbeError::Local(Arc::clone(&error.message)));
+        }
         if let Some(error) = state.target_error() {
             return Err(ProbeError::at_layer(RESOLVE_LAYER, &error.message));
         }
@@ -175,6 +178,14 @@ impl LookupState {
     fn target_error(&self) -> Option<&LookupError> {
         let failure = self.failure.as_ref()?;
         (failure.fault() == Some(LookupFault::Target)).then_some(&failure.error)
+    }
+
+    /// Returns the error if the name was found to be unusable, and this server's resolver has failed since.
+    fn unconfirmed_error(&self) -> Option<&LookupError> {
+        let failure = self.failure.as_ref()?;
+        let has_negative_answer = self.recent_lookup().is_some_and(|cached| cached.answer.is_err());
+        let was_unusable = has_negative_answer || self.target_error().is_some();
+        (was_unusable && failure.is_resolver_failing()).then_some(&failure.error)
     }
 
     /// Returns the error if this server's resolver causes it, or may do so.

@@ -12,14 +12,15 @@ use crate::alerts::alert_conditions::{active_conditions, config_files};
 use crate::support::sim_fleet::exchange_votes;
 use crate::support::sim_server::SimServer;
 
+const CLUSTERS: &str = r#"
+check.edge = { kind = "tcp", port = 80, interval = "500ms", timeout = "2s", rise = 10 }
+policy.everywhere.clusters = ["sin", "cdn"]
+cluster.sin = { place = [1.35, 103.82], check = "edge", node.sin-1 = ["192.0.2.11"] }
+cluster.cdn = { target = "play.cdn.example.net", check = "edge" }
+"#;
+
 fn start_server() -> SimServer {
-    let clusters = r#"
-        check.edge = { kind = "tcp", port = 80, interval = "500ms", timeout = "2s", rise = 10 }
-        policy.everywhere.clusters = ["sin", "cdn"]
-        cluster.sin = { place = [1.35, 103.82], check = "edge", node.sin-1 = ["192.0.2.11"] }
-        cluster.cdn = { target = "play.cdn.example.net", check = "edge" }
-    "#;
-    SimServer::start(&config_files(clusters)).unwrap()
+    SimServer::start(&config_files(CLUSTERS)).unwrap()
 }
 
 /// Probes the CDN for a minute, and returns the seconds in which it was down. `is_silent` gets the second and the turn.
@@ -78,6 +79,15 @@ fn cdn_fails_with_all_of_its_addresses_and_returns_without_one() {
 }
 
 #[test]
+fn cdn_stays_down_while_only_one_of_many_addresses_is_back() {
+    for count in 3..=6 {
+        let down =
+            find_down_seconds(|second, turn| (10..20).contains(&second) || second >= 20 && turn % count != 0);
+        assert_eq!(down, Vec::from_iter(down[0]..60), "{count} addresses");
+    }
+}
+
+#[test]
 fn failed_resolver_is_reported_after_15_seconds() {
     let mut sim = start_server();
     sim.bring_all_up();
@@ -107,29 +117,43 @@ enum CdnView {
     /// The member's resolver works, but the CDN's nameservers do not.
     LookupFails,
     Unreachable,
+    /// The member has just started, or its resolver has failed since the last failed lookup.
+    NoResult,
 }
 
-/// Probes for 30 seconds. Returns whether each member has the CDN in rotation, which must have settled after 15.
-fn run_fleet(members: &mut [SimServer], views: &[CdnView]) -> Vec<bool> {
+fn start_fleet(size: usize) -> Vec<SimServer> {
+    let mut members: Vec<SimServer> = (0..size).map(|_| start_server()).collect();
+    members.iter_mut().for_each(SimServer::bring_all_up);
+    members
+}
+
+/// Returns for each second whether each member has the CDN in rotation.
+fn run_fleet(members: &mut [SimServer], views: &[CdnView], seconds: u64) -> Vec<Vec<bool>> {
     let mut history = Vec::new();
-    for _ in 0..30 {
+    for _ in 0..seconds {
         for (member, view) in members.iter_mut().zip(views) {
             member.advance(Duration::from_secs(1));
+            member.record_success(&member.select_targets("sin", None)[0]);
             probe_cdn(member, *view);
         }
         exchange_votes(members, |_, details| details);
-        history.push(members.iter().map(has_cdn_in_rotation).collect::<Vec<_>>());
+        history.push(members.iter().map(has_cdn_in_rotation).collect());
     }
+    history
+}
 
-    let settled = history.split_off(15);
-    assert!(settled.iter().all(|statuses| *statuses == settled[0]), "{views:?}: {settled:?}");
-    settled[0].clone()
+#[track_caller]
+fn assert_always(history: &[Vec<bool>], is_in_rotation: bool, context: &str) {
+    for (second, members) in history.iter().enumerate() {
+        assert!(!members.contains(&!is_in_rotation), "{context}, second {second}: {members:?}");
+    }
 }
 
 fn probe_cdn(member: &mut SimServer, view: CdnView) {
     let result = match view {
         CdnView::Healthy | CdnView::StalePass => ProbeResult::Succeeded(Duration::from_millis(10)),
         CdnView::LookupFails => ProbeResult::Failed(FailureCause::new(RESOLVE_LAYER, "SERVFAIL")),
+        CdnView::NoResult => ProbeResult::Local("cannot resolve".into()),
         CdnView::StaleFailure | CdnView::Unreachable => ProbeResult::Failed(FailureCause::refused("connect")),
     };
     let is_stale = matches!(view, CdnView::StalePass | CdnView::StaleFailure);
@@ -160,16 +184,60 @@ fn member_with_a_failed_resolver_yields_only_to_a_failed_lookup() {
     ];
 
     for (views, is_in_rotation) in cases {
-        let mut members: Vec<SimServer> = views.iter().map(|_| start_server()).collect();
-        members.iter_mut().for_each(SimServer::bring_all_up);
-        assert_eq!(run_fleet(&mut members, views), vec![is_in_rotation; views.len()], "{views:?}");
+        let mut members = start_fleet(views.len());
+        assert_always(&run_fleet(&mut members, views, 30)[15..], is_in_rotation, &format!("{views:?}"));
 
         // The CDN recovers while the resolvers stay broken.
         let recovered = views.iter().map(|view| match view {
             StalePass | StaleFailure => StalePass,
-            Healthy | LookupFails | Unreachable => Healthy,
+            _ => Healthy,
         });
         let recovered: Vec<CdnView> = recovered.collect();
-        assert_eq!(run_fleet(&mut members, &recovered), vec![true; views.len()], "after {views:?}");
+        assert_always(&run_fleet(&mut members, &recovered, 30)[15..], true, &format!("after {views:?}"));
+    }
+}
+
+fn start_fleet_with_unresolvable_cdn() -> Vec<SimServer> {
+    let mut members = start_fleet(2);
+    run_fleet(&mut members, &[CdnView::StalePass, CdnView::LookupFails], 30);
+    members
+}
+
+#[test]
+fn unresolvable_cdn_stays_out_for_ten_minutes_without_the_member_that_found_it() {
+    for views in [&[CdnView::StalePass, CdnView::NoResult][..], &[CdnView::StalePass]] {
+        let mut members = start_fleet_with_unresolvable_cdn();
+        members.truncate(views.len());
+
+        let history = run_fleet(&mut members, views, 640);
+        assert_always(&history[..590], false, &format!("{views:?}"));
+        assert_always(&history[620..], true, &format!("{views:?}"));
+    }
+}
+
+#[test]
+fn unresolvable_cdn_stays_out_while_its_check_is_edited() {
+    let views = [CdnView::StalePass, CdnView::LookupFails];
+    let edited = config_files(&CLUSTERS.replace("port = 80", "port = 81"));
+    let mut members = start_fleet_with_unresolvable_cdn();
+
+    for index in 0..members.len() {
+        members[index].reload(&edited).unwrap();
+        assert_always(&run_fleet(&mut members, &views, 15), false, &format!("member {index}"));
+    }
+}
+
+#[test]
+fn outvoted_lookup_failure_does_not_decide_once_all_resolvers_fail() {
+    use CdnView::{Healthy, LookupFails, NoResult, StalePass};
+    let mut members = start_fleet(3);
+
+    // A resolver's failure is confirmed after 10 seconds.
+    for (views, seconds) in [
+        ([Healthy, LookupFails, Healthy], 20),
+        ([Healthy, NoResult, Healthy], 10),
+        ([StalePass, NoResult, StalePass], 30),
+    ] {
+        assert_always(&run_fleet(&mut members, &views, seconds), true, &format!("{views:?}"));
     }
 }

@@ -159,8 +159,13 @@ async fn nxdomain_is_a_failure_but_a_name_never_resolved_is_not() {
     target.set_resolver_mode(ResolverMode::NxDomain);
     let gone = target.probe_until_changed("succeeded").await;
     assert_eq!(gone, format!("resolve: lookup of `{TARGET_NAME}` failed (Non-Existent Domain)"));
+
+    target.set_resolver_mode(ResolverMode::ServFail);
+    let unverified = target.probe_until_changed(&gone).await;
+    assert!(unverified.starts_with("Local("), "{unverified}");
+
     target.set_resolver_mode(ResolverMode::Answer);
-    assert_eq!(target.probe_until_changed(&gone).await, "succeeded");
+    assert_eq!(target.probe_until_changed(&unverified).await, "succeeded");
 }
 
 /// Covers a CDN and the hostname in a dynamic record.
@@ -194,8 +199,13 @@ async fn name_that_does_not_resolve_fails_unless_the_resolver_is_at_fault() {
                 ResolverMode::ServFailForTarget if result != "succeeded" => {
                     assert!(result.starts_with("resolve: cannot resolve") && !is_stale, "{result}");
                     assert!(started.elapsed() >= Duration::from_secs(10));
+
+                    target.set_resolver_mode(ResolverMode::ServFail);
+                    let unverified = target.probe_until_changed(&result).await;
+                    assert!(unverified.starts_with("Local("), "{unverified}");
+
                     target.set_resolver_mode(ResolverMode::Answer);
-                    assert_eq!(target.probe_until_changed(&result).await, "succeeded");
+                    assert_eq!(target.probe_until_changed(&unverified).await, "succeeded");
                 }
                 ResolverMode::ServFail if is_stale => assert_eq!(result, "succeeded"),
                 _ => {

@@ -42,7 +42,7 @@ impl Publisher {
         for (position, id) in targets.enumerate() {
             let peers = reports.details(position, quorum.built_at);
             self.health.expire_startup_grace(id, now);
-            self.health.withdraw_outdated_vote(id, &peers);
+            deadlines.extend(self.health.withdraw_outdated_vote(id, &peers, now));
 
             let (result, veto_end) = self.tally_target(id, &reports, position, now);
             deadlines.extend(veto_end);

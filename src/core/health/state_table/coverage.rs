@@ -13,8 +13,7 @@ use crate::health::verdict::{DatedVerdict, Verdict};
 pub(super) struct ResultCoverage {
     source: ResultSource,
     last_peer_result: Option<PeerResult>,
-    /// Whether this nameserver abstains because a peer's result is more recent than its own.
-    is_vote_withdrawn: bool,
+    withdrawal: Option<VoteWithdrawal>,
     /// Whether any nameserver has had a result since this process started, or a failure was restored.
     has_been_probed: bool,
 }
@@ -38,6 +37,17 @@ struct PeerResult {
     down_since: Option<Instant>,
 }
 
+/// Why this nameserver abstains in favor of a peer. Its vote does not return with the peer's next fault, because it is
+/// still the older one.
+#[derive(Clone, Copy, Debug)]
+enum VoteWithdrawal {
+    /// The verdict is [outdated](crate::health::unprobeable), and a peer has had a result since.
+    OutdatedVerdict,
+    /// This nameserver's resolver has failed, and a peer has found that the hostname does not resolve. The last known
+    /// addresses may then respond although clients cannot find them. The finding expires once no peer has a result.
+    OutdatedAddresses { expires_at: Option<Instant> },
+}
+
 impl ResultCoverage {
     /// Call this before counting the votes.
     pub(super) fn withdraw_outdated_vote(
@@ -45,14 +55,41 @@ impl ResultCoverage {
         tracker: &VerdictTracker,
         report: &SelfReport,
         peers: &PeerDetails,
+        now: Instant,
     ) {
-        // A withdrawn vote does not return with the peer's next fault, because it is still the older one.
-        let has_outdated_verdict = tracker.is_outdated() && (self.is_vote_withdrawn || peers.has_result);
-        // A hostname's last known addresses may respond although clients can no longer resolve it.
-        let has_outdated_addresses =
-            report.stale_lookup.is_some() && tracker.is_passing() && peers.has_failed_lookup;
+        let uses_old_addresses = report.stale_lookup.is_some() && tracker.verdict() != Verdict::Down;
+        self.withdrawal = if tracker.is_outdated() && (self.is_vote_withdrawn() || peers.has_result) {
+            Some(VoteWithdrawal::OutdatedVerdict)
+        } else if uses_old_addresses {
+            self.defer_to_failed_lookup(peers, now)
+        } else {
+            None
+        };
+    }
 
-        self.is_vote_withdrawn = has_outdated_verdict || has_outdated_addresses;
+    fn defer_to_failed_lookup(&self, peers: &PeerDetails, now: Instant) -> Option<VoteWithdrawal> {
+        if peers.has_result {
+            return peers.has_failed_lookup.then_some(VoteWithdrawal::OutdatedAddresses { expires_at: None });
+        }
+
+        let Some(VoteWithdrawal::OutdatedAddresses { expires_at }) = self.withdrawal else { return None };
+        let expiry = expires_at.unwrap_or(now + MAX_VERDICT_AGE);
+        (now < expiry).then_some(VoteWithdrawal::OutdatedAddresses { expires_at: Some(expiry) })
+    }
+
+    pub(super) fn withdrawal_expiry(&self) -> Option<Instant> {
+        match self.withdrawal? {
+            VoteWithdrawal::OutdatedVerdict => None,
+            VoteWithdrawal::OutdatedAddresses { expires_at } => expires_at,
+        }
+    }
+
+    /// Returns what still applies if a reload changes the check. A hostname's lookups do not depend on it.
+    pub(super) fn for_changed_check(&self) -> ResultCoverage {
+        let withdrawal = self
+            .withdrawal
+            .filter(|withdrawal| matches!(withdrawal, VoteWithdrawal::OutdatedAddresses { .. }));
+        ResultCoverage { withdrawal, ..ResultCoverage::default() }
     }
 
     /// Remembers the `status` that the peers' results have supported until now. A failure that is younger than
@@ -92,11 +129,11 @@ impl ResultCoverage {
     pub(super) fn must_abstain(&self, connectivity: Connectivity) -> bool {
         // The votes settle a suspicion, unless this would be the only one.
         let is_unsettled = connectivity == Connectivity::FamilySuspected && self.is_unprobeable();
-        self.is_vote_withdrawn || connectivity.is_lost() || is_unsettled
+        self.is_vote_withdrawn() || connectivity.is_lost() || is_unsettled
     }
 
     pub(super) fn is_vote_withdrawn(&self) -> bool {
-        self.is_vote_withdrawn
+        self.withdrawal.is_some()
     }
 
     /// Returns whether no nameserver can probe the target.

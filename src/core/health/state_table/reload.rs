@@ -123,5 +123,7 @@ impl HealthTableEntry {
         self.record.copy_symptom(&old.record);
         self.fleet_verdict = old.fleet_verdict;
         self.inherited_recovery = old.member_verdict().recovered_at;
+        self.coverage = old.coverage.for_changed_check();
+        self.self_report.stale_lookup.clone_from(&old.self_report.stale_lookup);
     }
 }
