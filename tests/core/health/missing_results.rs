@@ -11,7 +11,7 @@ use steerdns_server::stats::ServerStats;
 
 use crate::alerts::alert_conditions::{active_conditions, config_files};
 use crate::support::dns_client::TestQuery;
-use crate::support::sim_server::SimServer;
+use crate::support::sim_server::{MemoryFiles, SimServer};
 
 const CLUSTERS: &str = r#"
 check.edge = { kind = "tcp", port = 80, interval = "1s", timeout = "1s", fall = 3, rise = 5 }
@@ -46,11 +46,15 @@ enum Fault {
 /// address.
 type Faults<'f> = &'f [(&'f str, Fault)];
 
-fn start_with(clusters: &str, health: &str) -> SimServer {
+fn test_files(clusters: &str, health: &str) -> MemoryFiles {
     let mut files = config_files(clusters);
     files.append("steerdns.toml", health);
     files.append("zones/live.example.com.toml", "detect_within = \"20s\"\n");
-    SimServer::start(&files).unwrap()
+    files
+}
+
+fn start_with(clusters: &str, health: &str) -> SimServer {
+    SimServer::start(&test_files(clusters, health)).unwrap()
 }
 
 fn script_clusters() -> String {
@@ -114,6 +118,11 @@ fn alerts(sim: &SimServer) -> BTreeSet<AlertKind> {
 fn check_blind_summary(sim: &SimServer) -> Option<String> {
     let mut conditions = active_conditions(sim).into_iter();
     conditions.find(|condition| condition.identity.kind == AlertKind::CheckBlind).map(|alert| alert.summary)
+}
+
+fn isolation_summary(sim: &SimServer) -> String {
+    let mut conditions = active_conditions(sim).into_iter();
+    conditions.find(|condition| condition.identity.kind == AlertKind::VantageInDoubt).unwrap().summary
 }
 
 fn node_warnings(sim: &SimServer) -> Vec<String> {
@@ -269,9 +278,20 @@ fn isolation_alert_says_that_only_some_addresses_follow_the_other_family() {
     run(&mut sim, 30, &[("2001:db8:1::11", Fault::Timeout)]);
     run(&mut sim, 10, &[("ipv6", Fault::NoRoute)]);
 
-    let conditions = active_conditions(&sim);
-    let alert = conditions.iter().find(|alert| alert.identity.kind == AlertKind::VantageInDoubt).unwrap();
-    assert!(alert.summary.contains("some addresses follow"), "{}", alert.summary);
+    let summary = isolation_summary(&sim);
+    assert!(summary.contains("some addresses follow"), "{summary}");
+}
+
+#[test]
+fn isolation_alert_blames_no_canaries_after_a_reload_removes_them() {
+    let mut sim = start_healthy(CANARIES);
+    run(&mut sim, 10, &[("all", Fault::Timeout)]);
+    assert!(isolation_summary(&sim).contains("most canaries"));
+
+    sim.reload(&test_files(CLUSTERS, "")).unwrap();
+    run(&mut sim, 1, &[("all", Fault::Timeout)]);
+    let summary = isolation_summary(&sim);
+    assert!(summary.contains("may be isolated") && !summary.contains("canaries"), "{summary}");
 }
 
 #[test]
