@@ -394,8 +394,11 @@ impl ProbeTimer {
         self.next_reprobe = now + self.reprobe_interval();
         self.in_flight.push(running);
 
-        let turn =
-            if is_regular { self.rotation.next_regular(&self.tracker) } else { self.rotation.next_reprobe() };
+        let turn = if is_regular {
+            self.rotation.next_regular(&self.tracker, self.check.fall)
+        } else {
+            self.rotation.next_reprobe()
+        };
         actions.push(TimerAction::Start { probe: running.probe, timeout, turn });
     }
 

@@ -79,6 +79,21 @@ fn cdn_fails_with_all_of_its_addresses_and_returns_without_one() {
 }
 
 #[test]
+fn cdn_returns_for_good_with_half_of_its_addresses_unless_the_rest_can_remove_it() {
+    const FALL: usize = 5;
+    for (count, silent) in
+        [(4, 2), (5, 2), (5, 3), (6, 2), (6, 3), (6, 4), (8, 2), (8, 4), (8, 5), (12, FALL)]
+    {
+        let down = find_down_seconds(|second, turn| {
+            (10..20).contains(&second) || second >= 20 && turn % count < silent
+        });
+        let last = down[down.len() - 1];
+        assert_eq!(down, Vec::from_iter(down[0]..=last), "{silent} of {count}");
+        assert_eq!(last < 59, silent <= count / 2 && silent < FALL, "{silent} of {count}: {last}");
+    }
+}
+
+#[test]
 fn cdn_stays_down_while_only_one_of_many_addresses_is_back() {
     for count in 3..=6 {
         let down =
