@@ -206,6 +206,44 @@ fn address_keeps_its_status_if_the_other_family_already_differed() {
 }
 
 #[test]
+fn address_that_failed_alone_does_not_return_with_its_node() {
+    let dead = ("2001:db8:1::11", Fault::Timeout);
+    let restart = ("192.0.2.11", Fault::Timeout);
+    for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
+        let restart_before: [Faults<'_>; 3] = [&[dead, restart], &[dead], &[lost]];
+        let restart_during: [Faults<'_>; 3] = [&[dead], &[dead, restart], &[lost, restart]];
+        let restart_after: [Faults<'_>; 3] = [&[dead], &[lost], &[lost, restart]];
+
+        for phases in [restart_before, restart_during, restart_after] {
+            let mut sim = start_healthy(DUAL_STACK_CANARIES);
+            for faults in phases {
+                run(&mut sim, 20, faults);
+            }
+            run(&mut sim, 20, &[lost]);
+            assert_eq!(answers(&sim), [SINGAPORE, "12 13"], "{phases:?}");
+
+            run(&mut sim, 40, &[]);
+            keeps_singapore(&sim);
+        }
+    }
+}
+
+#[test]
+fn address_that_failed_with_its_node_returns_with_it() {
+    let dead = ("sin-1", Fault::Timeout);
+    for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
+        let mut sim = start_healthy(DUAL_STACK_CANARIES);
+        run(&mut sim, 20, &[("2001:db8:1::11", Fault::Timeout)]);
+        run(&mut sim, 100, &[]);
+
+        run(&mut sim, 20, &[dead]);
+        run(&mut sim, 20, &[lost, dead]);
+        run(&mut sim, 100, &[lost]);
+        keeps_singapore(&sim);
+    }
+}
+
+#[test]
 fn null_routed_address_follows_a_new_failure_of_its_node() {
     let mut sim = start_healthy("");
     let null_route = ("192.0.2.11", Fault::NoRoute);

@@ -39,7 +39,7 @@ impl Publisher {
 
         let mut deadlines = Vec::new();
         let mut unprobeable = Vec::new();
-        for (position, id) in targets.enumerate() {
+        for (position, id) in targets.clone().enumerate() {
             let peers = reports.details(position, quorum.built_at);
             self.health.expire_startup_grace(id, now);
             deadlines.extend(self.health.withdraw_outdated_vote(id, &peers, now));
@@ -70,6 +70,10 @@ impl Publisher {
             } else {
                 deadlines.extend(self.apply_vote(id, result, &peers, now));
             }
+        }
+
+        for id in targets {
+            self.health.update_lone_failure(id, now);
         }
         deadlines.into_iter().min()
     }

@@ -16,6 +16,7 @@ pub(super) struct ResultCoverage {
     withdrawal: Option<VoteWithdrawal>,
     /// Whether any nameserver has had a result since this process started, or a failure was restored.
     has_been_probed: bool,
+    lone_failure: Option<LoneFailure>,
 }
 
 /// Who can probe the target.
@@ -35,6 +36,15 @@ struct PeerResult {
     at: Instant,
     /// Since when the target had been down at that time.
     down_since: Option<Instant>,
+}
+
+/// The target is down although its node passes in the other address family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LoneFailure {
+    /// The other family may still fail, or the target may be about to recover too.
+    Since(Instant),
+    /// Lasts until the target passes again.
+    Confirmed,
 }
 
 /// Why this nameserver abstains in favor of a peer. Its vote does not return with the peer's next fault, because it is
@@ -106,6 +116,32 @@ impl ResultCoverage {
         } else {
             self.last_peer_result.take_if(|last| now >= last.at + MAX_VERDICT_AGE);
         }
+    }
+
+    /// Call this before `update_lone_failure`. A failure that is younger than `min_failure_age` may be that of a
+    /// nameserver's network.
+    pub(super) fn confirm_lone_failure(&mut self, min_failure_age: Duration, now: Instant) {
+        if let Some(LoneFailure::Since(since)) = self.lone_failure
+            && now >= since + min_failure_age
+        {
+            self.lone_failure = Some(LoneFailure::Confirmed);
+        }
+    }
+
+    pub(super) fn update_lone_failure(&mut self, is_down: bool, is_other_family_up: bool, now: Instant) {
+        let has_result = !self.is_unprobeable();
+        self.lone_failure = match self.lone_failure {
+            Some(LoneFailure::Confirmed) if is_down || !has_result => Some(LoneFailure::Confirmed),
+            earlier if has_result && is_down && is_other_family_up => {
+                earlier.or(Some(LoneFailure::Since(now)))
+            }
+            _ => None,
+        };
+    }
+
+    /// Returns whether the target's last failure is its own, so that a recovery of its node does not end it.
+    pub(super) fn has_failed_alone(&self) -> bool {
+        self.lone_failure == Some(LoneFailure::Confirmed)
     }
 
     pub(super) fn update_source(&mut self, tracker: &VerdictTracker, has_peer_result: bool) {

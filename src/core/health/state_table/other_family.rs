@@ -17,6 +17,7 @@ impl HealthTable {
         let entry = &mut self.entries[id.0 as usize];
         let min_failure_age = FAILURE_WINDOW + entry.target.spec.check.interval;
         entry.coverage.remember_peer_result(&entry.record.status, min_failure_age, now);
+        entry.coverage.confirm_lone_failure(min_failure_age, now);
         entry.coverage.update_source(&entry.status.tracker, peers.has_result);
 
         entry.followed_status = None;
@@ -64,6 +65,14 @@ impl HealthTable {
         true
     }
 
+    /// Call this after counting the votes on all of the cluster's targets.
+    pub(crate) fn update_lone_failure(&mut self, id: TargetId, now: Instant) {
+        let is_down = self.entry(id).record.status.verdict == Verdict::Down;
+        let is_other_family_up = is_down
+            && self.other_family_entries(id).any(|other| other.member_verdict().verdict != Verdict::Down);
+        self.entries[id.0 as usize].coverage.update_lone_failure(is_down, is_other_family_up, now);
+    }
+
     /// Skips the addresses whose status is unknown. A pool has at most 128 addresses.
     fn other_family_entries(&self, id: TargetId) -> impl Iterator<Item = &HealthTableEntry> {
         let target = self.target(id);
@@ -94,12 +103,13 @@ impl HealthTableEntry {
         }
 
         // If the addresses already differed at the last result, one says nothing about the other.
+        let recovered_at = if self.coverage.has_failed_alone() { None } else { other_verdict.recovered_at };
         let Some(last_success) = tracker.failure_timeline().last_success else {
-            return has_other_failed || other_verdict.recovered_at >= self.coverage.peer_failure_at();
+            return has_other_failed || recovered_at >= self.coverage.peer_failure_at();
         };
         match (self.status.up_or_down(), has_other_failed) {
             (Some(Verdict::Up), true) => other.record.status.since >= last_success,
-            (Some(Verdict::Down), false) => other_verdict.recovered_at >= Some(tracker.stable_since()),
+            (Some(Verdict::Down), false) => recovered_at >= Some(tracker.stable_since()),
             _ => true,
         }
     }

@@ -679,6 +679,22 @@ fn brief_isolation_does_not_resolve_the_alert_for_a_missing_route() {
 }
 
 #[test]
+fn address_that_a_former_peer_saw_fail_alone_does_not_return_with_its_node() {
+    let address = Scope::Address("2001:db8::11".parse().unwrap());
+    let mut simulation = start_fleet(2, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b01)]);
+    simulation.add_fault(fault(FaultKind::NodeFails, address, 0b11));
+    simulation.run_for(REMOVAL_SECS).unwrap();
+
+    simulation.members.truncate(1);
+    simulation.add_fault(fault(FaultKind::NodeFails, Scope::Node(11), 0b11));
+    simulation.run_for(REMOVAL_SECS).unwrap();
+    simulation.faults.pop();
+    simulation.run_for(RETURN_SECS).unwrap();
+    assert_eq!(count_answering(&simulation, "192.0.2.11"), 1);
+    assert_eq!(count_answering(&simulation, "2001:db8::11"), 0);
+}
+
+#[test]
 fn failure_that_only_a_former_peer_saw_expires() {
     let address = Scope::Address("2001:db8::11".parse().unwrap());
     let mut simulation = start_fleet(2, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b01)]);
