@@ -9,24 +9,25 @@ use super::state_machine::VerdictTracker;
 pub(super) struct AddressRotation {
     regular_turn: usize,
     last_turn: usize,
-    /// While the target is down, the number of turns in the last run of successes.
-    successes: u32,
-    /// The number of failed turns since then.
-    failures: u32,
+    address_count: usize,
+    /// Which turns have passed while the target was down. The lowest bit is the latest turn.
+    passed_turns: u64,
 }
 
 impl AddressRotation {
+    pub(super) fn set_address_count(&mut self, count: usize) {
+        self.address_count = count;
+    }
+
     /// Re-probes do not affect this turn, or they could leave every regular probe the same silent address.
     ///
-    /// A target that is down needs consecutive successes, so it stays with a working address. It does not if the
-    /// failures before that address outnumber the successes before them, or reach `fall` and would remove it again.
+    /// A target that is down needs consecutive successes, so it stays with a working address once the last round of
+    /// all addresses has shown it to be usable.
     pub(super) fn next_regular(&mut self, tracker: &VerdictTracker, fall: u32) -> usize {
-        if !tracker.is_rising() {
-            self.failures = self.failures.saturating_add(1);
-            self.regular_turn = self.regular_turn.wrapping_add(1);
-        } else if !self.has_skipped_few_addresses(fall) {
-            self.successes = if self.failures == 0 { self.successes + 1 } else { 1 };
-            self.failures = 0;
+        let passed_turns = self.passed_turns << 1 | u64::from(tracker.is_rising());
+        let stays = tracker.is_rising() && is_usable(passed_turns, self.address_count, fall);
+        if !stays {
+            self.passed_turns = passed_turns;
             self.regular_turn = self.regular_turn.wrapping_add(1);
         }
 
@@ -38,8 +39,21 @@ impl AddressRotation {
         self.last_turn = self.last_turn.wrapping_add(1);
         self.last_turn
     }
+}
 
-    fn has_skipped_few_addresses(&self, fall: u32) -> bool {
-        (1..fall).contains(&self.failures) && self.failures <= self.successes
+/// Returns whether at least half of the addresses passed, and fewer than `fall` in a row failed, which would remove the
+/// target again. The latest turn must have passed, so that no run of failures spans two rounds.
+fn is_usable(passed_turns: u64, address_count: usize, fall: u32) -> bool {
+    let round = (0..address_count.min(u64::BITS as usize)).map(|turn| passed_turns >> turn & 1 == 1);
+
+    let mut passed = 0;
+    let mut failures_in_a_row = 0;
+    for has_passed in round.clone() {
+        passed += usize::from(has_passed);
+        failures_in_a_row = if has_passed { 0 } else { failures_in_a_row + 1 };
+        if failures_in_a_row >= fall {
+            return false;
+        }
     }
+    2 * passed >= round.len()
 }

@@ -172,6 +172,10 @@ impl ProbeTimer {
         &mut self.tracker
     }
 
+    pub(crate) fn set_address_count(&mut self, count: usize) {
+        self.rotation.set_address_count(count);
+    }
+
     /// Resets a suspect target to up because no result decided it in time. Returns its unused re-probes to
     /// `budget`.
     pub(crate) fn expire_suspicion(&mut self, budget: &mut ReprobeBudget) {

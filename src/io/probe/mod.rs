@@ -93,6 +93,8 @@ struct ProbeOutput {
     result: ProbeResult,
     details: Vec<ProbeDetail>,
     pending_load: Option<Box<PendingLoad>>,
+    /// `None` unless a hostname was resolved.
+    address_count: Option<usize>,
 }
 
 impl ProbeContext<'_> {
@@ -142,6 +144,7 @@ async fn run_until_result(
     let deadline = ProbeDeadline::with_clock(target_state.stall_clock.clone(), timeout)
         .with_connected_timeout(spec.check.extended_timeout(timeout));
     let mut details = Vec::new();
+    let mut address_count = None;
     let resolved_spec;
     let mut probe =
         ProbeContext { spec, check_state, target_state, deadline, pending_load: Mutex::default() };
@@ -153,6 +156,7 @@ async fn run_until_result(
                 check_state.resolver().resolve(hostname, target_state, &probe.deadline, &mut details);
             match Box::pin(lookup).await {
                 Ok(addresses) => {
+                    address_count = Some(addresses.len());
                     let ip = addresses[turn % addresses.len()];
                     resolved_spec =
                         ProbeSpec { probe_addr: SocketAddr::new(ip, spec.probe_addr.port()), ..spec.clone() };
@@ -191,7 +195,7 @@ async fn run_until_result(
         Err(ProbeError::Local(message)) => ProbeResult::Local(message),
         Err(ProbeError::NoRoute(message)) => ProbeResult::NoRoute(message),
     };
-    ProbeOutput { result: probe_result, details, pending_load }
+    ProbeOutput { result: probe_result, details, pending_load, address_count }
 }
 
 /// Returns the elapsed time on success. Adds anything else that the probe learns, such as the node's load, to

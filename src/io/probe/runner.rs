@@ -264,7 +264,14 @@ impl ProbeRunner {
         work: &mut PendingWork,
     ) {
         let (task, result) = match joined {
-            Ok((task, finished)) => (task, self.collect_details(finished, work)),
+            Ok((task, finished)) => {
+                if let Some(count) = finished.output.address_count
+                    && let Some(probe) = self.probe_by_task.get(&task)
+                {
+                    self.scheduler.set_address_count(*probe, count);
+                }
+                (task, self.collect_details(finished, work))
+            }
             // The result of a canceled probe is ignored. Any other error here is a bug in a probe and reveals
             // nothing about the target.
             Err(error) => {

@@ -23,8 +23,9 @@ fn start_server() -> SimServer {
     SimServer::start(&config_files(CLUSTERS)).unwrap()
 }
 
-/// Probes the CDN for a minute, and returns the seconds in which it was down. `is_silent` gets the second and the turn.
-fn find_down_seconds(is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
+/// Probes the CDN for a minute, and returns the seconds in which it was down. `is_silent` gets the second and the index
+/// of the address.
+fn find_down_seconds(address_count: usize, is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
     let mut list = start_server().publisher().build_probe_list();
     list.targets.retain(|entry| entry.spec.named_host.is_some());
     let start = Instant::now();
@@ -37,6 +38,7 @@ fn find_down_seconds(is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
         let second = (now - start).as_secs();
         let mut actions = Vec::new();
         for (_, probe, result) in running.extract_if(.., |(ends_at, ..)| *ends_at <= now) {
+            scheduler.set_address_count(probe, address_count);
             scheduler.complete_probe(probe, result, now, &mut actions);
         }
         scheduler.tick(now, &mut actions);
@@ -44,7 +46,7 @@ fn find_down_seconds(is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
         for action in actions {
             let SchedulerAction::Start { probe, timeout, turn, .. } = action else { continue };
             let latency = Duration::from_millis(20);
-            running.push(match is_silent(second, turn) {
+            running.push(match is_silent(second, turn % address_count) {
                 true => {
                     (now + timeout, probe, ProbeResult::Failed(FailureCause::new("connect", "timed out")))
                 }
@@ -63,7 +65,7 @@ fn find_down_seconds(is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
 fn one_silent_address_does_not_remove_a_cdn() {
     for count in 2..=4 {
         for silent in 0..count {
-            let down = find_down_seconds(|second, turn| second >= 10 && turn % count == silent);
+            let down = find_down_seconds(count, |second, address| second >= 10 && address == silent);
             assert_eq!(down, [0_u64; 0], "address {silent} of {count}");
         }
     }
@@ -72,8 +74,9 @@ fn one_silent_address_does_not_remove_a_cdn() {
 #[test]
 fn cdn_fails_with_all_of_its_addresses_and_returns_without_one() {
     for count in 2..=4 {
-        let down =
-            find_down_seconds(|second, turn| (10..20).contains(&second) || second >= 20 && turn % count == 0);
+        let down = find_down_seconds(count, |second, address| {
+            (10..20).contains(&second) || second >= 20 && address == 0
+        });
         assert!(down[0] <= 13 && down[down.len() - 1] <= 31, "{count} addresses: {down:?}");
     }
 }
@@ -84,8 +87,8 @@ fn cdn_returns_for_good_with_half_of_its_addresses_unless_the_rest_can_remove_it
     for (count, silent) in
         [(4, 2), (5, 2), (5, 3), (6, 2), (6, 3), (6, 4), (8, 2), (8, 4), (8, 5), (12, FALL)]
     {
-        let down = find_down_seconds(|second, turn| {
-            (10..20).contains(&second) || second >= 20 && turn % count < silent
+        let down = find_down_seconds(count, |second, address| {
+            (10..20).contains(&second) || second >= 20 && address < silent
         });
         let last = down[down.len() - 1];
         assert_eq!(down, Vec::from_iter(down[0]..=last), "{silent} of {count}");
@@ -94,10 +97,33 @@ fn cdn_returns_for_good_with_half_of_its_addresses_unless_the_rest_can_remove_it
 }
 
 #[test]
+fn cdn_with_scattered_working_addresses_returns_for_good_or_not_at_all() {
+    for (working, returns) in [
+        ("110010000000", false),
+        ("1100100000", false),
+        ("101000000000", false),
+        ("111000100000", false),
+        ("111100001000", false),
+        ("111011100000", false),
+        ("10101010", true),
+        ("11001100", true),
+        ("11011010", true),
+    ] {
+        let down = find_down_seconds(working.len(), |second, address| {
+            (10..20).contains(&second) || second >= 20 && working.as_bytes()[address] == b'0'
+        });
+        let last = down[down.len() - 1];
+        assert_eq!(down, Vec::from_iter(down[0]..=last), "{working}");
+        assert_eq!(last < 59, returns, "{working}: {last}");
+    }
+}
+
+#[test]
 fn cdn_stays_down_while_only_one_of_many_addresses_is_back() {
     for count in 3..=6 {
-        let down =
-            find_down_seconds(|second, turn| (10..20).contains(&second) || second >= 20 && turn % count != 0);
+        let down = find_down_seconds(count, |second, address| {
+            (10..20).contains(&second) || second >= 20 && address != 0
+        });
         assert_eq!(down, Vec::from_iter(down[0]..60), "{count} addresses");
     }
 }

@@ -275,6 +275,13 @@ impl ProbeScheduler {
         }
     }
 
+    /// Records how many addresses `probe` found for its target's hostname. Call this before completing the probe.
+    pub fn set_address_count(&mut self, probe: ProbeId, count: usize) {
+        if let Some(scheduled) = self.targets.get_mut(&probe.target) {
+            scheduled.timer.set_address_count(count);
+        }
+    }
+
     /// Handles the result of a completed probe. Ignores it if the probe was canceled.
     pub fn complete_probe(
         &mut self,
