@@ -685,6 +685,8 @@ impl HealthTable {
                 entry.use_local_status();
             }
         }
+
+        self.restore_lone_failures();
     }
 
     /// `id` must come from the configuration for which this table was built.

@@ -229,6 +229,38 @@ fn address_that_failed_alone_does_not_return_with_its_node() {
 }
 
 #[test]
+fn address_that_failed_alone_stays_down_across_a_restart_without_its_family() {
+    for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
+        let mut sim = start_healthy(DUAL_STACK_CANARIES);
+        run(&mut sim, 20, &[("2001:db8:1::11", Fault::Timeout)]);
+        run(&mut sim, 15, &[lost]);
+
+        let mut sim = sim.restart_after(Duration::from_secs(1));
+        run_checking(&mut sim, 30, &[lost], |sim| assert!(!answers(sim)[1].contains("11"), "{lost:?}"));
+        run(&mut sim, 20, &[lost, ("sin-1", Fault::Timeout)]);
+        run(&mut sim, 20, &[lost]);
+        assert_eq!(answers(&sim), [SINGAPORE, "12 13"], "{lost:?}");
+
+        run(&mut sim, 40, &[]);
+        keeps_singapore(&sim);
+    }
+}
+
+#[test]
+fn restored_failure_ends_with_that_of_the_node_or_family() {
+    for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
+        for dead in ["sin-1", "ipv6"] {
+            let mut sim = start_healthy(DUAL_STACK_CANARIES);
+            run(&mut sim, 20, &[(dead, Fault::ServerError)]);
+
+            let mut sim = sim.restart_after(Duration::from_secs(1));
+            run(&mut sim, 40, &[lost]);
+            assert_eq!(answers(&sim), [SINGAPORE; 2], "{dead}, {lost:?}");
+        }
+    }
+}
+
+#[test]
 fn address_that_failed_with_its_node_returns_with_it() {
     let dead = ("sin-1", Fault::Timeout);
     for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {

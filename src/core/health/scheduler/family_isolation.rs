@@ -133,7 +133,9 @@ impl ProbeScheduler {
             }
 
             let window = FAILURE_WINDOW + node.spec.check.interval;
-            let worked_until_loss = node.last_success().map(|time| time + window) >= lost_at;
+            let failed_before_start = node.timer.tracker().stable_since() < self.started_at;
+            let worked_until_loss =
+                !failed_before_start && node.last_success().map(|time| time + window) >= lost_at;
             let is_silent = !node.timer.tracker().is_unprobeable() && !node.timer.tracker().is_starting();
             let tracker = node.timer.tracker_mut();
             if explains_failures && worked_until_loss && is_silent {

@@ -130,8 +130,8 @@ pub struct ProbeScheduler {
     wakeups: WakeupQueue,
     budget: ReprobeBudget,
     next_serial: u64,
-    /// A time on the [`START_GRID`] of all targets.
-    grid_origin: Instant,
+    /// Also the origin of the [`START_GRID`] of all targets.
+    started_at: Instant,
     /// The serial numbers of the canaries.
     canaries: Vec<u64>,
     isolation_config: IsolationConfig,
@@ -164,7 +164,7 @@ impl ProbeScheduler {
             wakeups: WakeupQueue::default(),
             budget: ReprobeBudget::new(now),
             next_serial: 0,
-            grid_origin: now,
+            started_at: now,
             canaries: Vec::new(),
             isolation_config: IsolationConfig::default(),
             detectors: Default::default(),
@@ -424,7 +424,7 @@ impl ProbeScheduler {
     /// Rounds `time` up to the [`START_GRID`].
     fn align_to_grid(&self, time: Instant) -> Instant {
         let previous = time.checked_sub(Duration::from_nanos(1)).unwrap_or(time);
-        next_scheduled_start(self.grid_origin, START_GRID, previous)
+        next_scheduled_start(self.started_at, START_GRID, previous)
     }
 
     /// Returns the target's serial number.

@@ -139,6 +139,10 @@ impl ResultCoverage {
         };
     }
 
+    pub(super) fn restore_lone_failure(&mut self, since: Instant) {
+        self.lone_failure = Some(LoneFailure::Since(since));
+    }
+
     /// Returns whether the target's last failure is its own, so that a recovery of its node does not end it.
     pub(super) fn has_failed_alone(&self) -> bool {
         self.lone_failure == Some(LoneFailure::Confirmed)

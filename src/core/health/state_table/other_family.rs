@@ -1,6 +1,7 @@
 //! Lets an address without a current result follow the result of the same node and check in the other address
 //! family. Otherwise a nameserver without IPv6 would keep a failed node in its AAAA answers.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use super::records::PeerDetails;
@@ -67,10 +68,32 @@ impl HealthTable {
 
     /// Call this after counting the votes on all of the cluster's targets.
     pub(crate) fn update_lone_failure(&mut self, id: TargetId, now: Instant) {
-        let is_down = self.entry(id).record.status.verdict == Verdict::Down;
+        let is_down = self.entry(id).member_verdict().without_hold_down == Verdict::Down;
         let is_other_family_up = is_down
             && self.other_family_entries(id).any(|other| other.member_verdict().verdict != Verdict::Down);
         self.entries[id.0 as usize].coverage.update_lone_failure(is_down, is_other_family_up, now);
+    }
+
+    /// Call this after restoring the verdicts. If a whole family was down, the cause may be this nameserver's network.
+    pub(super) fn restore_lone_failures(&mut self) {
+        let passing = self.entries.iter().filter(|entry| entry.status.tracker.is_passing());
+        let working_families: HashSet<IpFamily> = passing.map(|entry| entry.target.family()).collect();
+
+        for index in 0..self.entries.len() {
+            let entry = &self.entries[index];
+            if entry.failure_restored_at.is_none() || !working_families.contains(&entry.target.family()) {
+                continue;
+            }
+
+            let down_since = entry.status.tracker.stable_since();
+            let has_node_worked_since = self
+                .other_family_entries(TargetId(index as u32))
+                .map(HealthTableEntry::member_verdict)
+                .any(|other| other.is_passing() && other.recovered_at < Some(down_since));
+            if has_node_worked_since {
+                self.entries[index].coverage.restore_lone_failure(down_since);
+            }
+        }
     }
 
     /// Skips the addresses whose status is unknown. A pool has at most 128 addresses.
@@ -105,6 +128,11 @@ impl HealthTableEntry {
         // If the addresses already differed at the last result, one says nothing about the other.
         let recovered_at = if self.coverage.has_failed_alone() { None } else { other_verdict.recovered_at };
         let Some(last_success) = tracker.failure_timeline().last_success else {
+            let has_restored_failure =
+                self.failure_restored_at.is_some() && self.status.up_or_down() == Some(Verdict::Down);
+            if has_restored_failure && self.coverage.has_failed_alone() {
+                return has_other_failed;
+            }
             return has_other_failed || recovered_at >= self.coverage.peer_failure_at();
         };
         match (self.status.up_or_down(), has_other_failed) {
