@@ -1,6 +1,7 @@
 //! Chooses which address of a hostname each probe uses.
 
 use super::state_machine::VerdictTracker;
+use super::verdict::FailureCause;
 
 /// Counts *turns*. A probe uses the address whose index is its turn, modulo the number of addresses.
 ///
@@ -10,8 +11,15 @@ pub(super) struct AddressRotation {
     regular_turn: usize,
     last_turn: usize,
     address_count: usize,
-    /// Which turns have passed while the target was down. The lowest bit is the latest turn.
-    passed_turns: u64,
+    history: TurnHistory,
+}
+
+/// The results of the regular turns while the target was down. The lowest bit is the latest turn.
+#[derive(Clone, Copy, Debug, Default)]
+struct TurnHistory {
+    passed: u64,
+    /// Failed with an error, as opposed to getting no response.
+    errors: u64,
 }
 
 impl AddressRotation {
@@ -24,10 +32,10 @@ impl AddressRotation {
     /// A target that is down needs consecutive successes, so it stays with a working address once the last round of
     /// all addresses has shown it to be usable.
     pub(super) fn next_regular(&mut self, tracker: &VerdictTracker, fall: u32) -> usize {
-        let passed_turns = self.passed_turns << 1 | u64::from(tracker.is_rising());
-        let stays = tracker.is_rising() && is_usable(passed_turns, self.address_count, fall);
+        let history = self.history.with_last_result(tracker);
+        let stays = tracker.is_rising() && history.is_usable(self.address_count, fall);
         if !stays {
-            self.passed_turns = passed_turns;
+            self.history = history;
             self.regular_turn = self.regular_turn.wrapping_add(1);
         }
 
@@ -41,19 +49,41 @@ impl AddressRotation {
     }
 }
 
-/// Returns whether at least half of the addresses passed, and fewer than `fall` in a row failed, which would remove the
-/// target again. The latest turn must have passed, so that no run of failures spans two rounds.
-fn is_usable(passed_turns: u64, address_count: usize, fall: u32) -> bool {
-    let round = (0..address_count.min(u64::BITS as usize)).map(|turn| passed_turns >> turn & 1 == 1);
+impl TurnHistory {
+    fn with_last_result(self, tracker: &VerdictTracker) -> TurnHistory {
+        let is_error = |cause: &FailureCause| cause.is_refused || cause.has_connection();
+        let has_error = !tracker.is_rising() && tracker.raw_verdict().cause.as_ref().is_some_and(is_error);
 
-    let mut passed = 0;
-    let mut failures_in_a_row = 0;
-    for has_passed in round.clone() {
-        passed += usize::from(has_passed);
-        failures_in_a_row = if has_passed { 0 } else { failures_in_a_row + 1 };
-        if failures_in_a_row >= fall {
-            return false;
+        TurnHistory {
+            passed: self.passed << 1 | u64::from(tracker.is_rising()),
+            errors: self.errors << 1 | u64::from(has_error),
         }
     }
-    2 * passed >= round.len()
+
+    /// Returns whether the failures neither outnumber the successes nor reach `fall` in a row, which would remove the
+    /// target again. The latest turn must have passed, so that no run of failures spans two rounds.
+    ///
+    /// An error counts twice. Unlike a timeout, it ends before a re-probe can supersede it, so a regular probe and a
+    /// re-probe of one address may both count. Fewer errors also make a [partial failure](super::partial_failure).
+    fn is_usable(self, address_count: usize, fall: u32) -> bool {
+        let mut successes = 0;
+        let mut failures = 0;
+        let mut failures_in_a_row = 0;
+
+        for turn in 0..address_count.min(u64::BITS as usize) {
+            if self.passed >> turn & 1 == 1 {
+                successes += 1;
+                failures_in_a_row = 0;
+                continue;
+            }
+
+            let weight = if self.errors >> turn & 1 == 1 { 2 } else { 1 };
+            failures += weight;
+            failures_in_a_row += weight;
+            if failures_in_a_row >= fall {
+                return false;
+            }
+        }
+        failures <= successes
+    }
 }

@@ -23,9 +23,17 @@ fn start_server() -> SimServer {
     SimServer::start(&config_files(CLUSTERS)).unwrap()
 }
 
-/// Probes the CDN for a minute, and returns the seconds in which it was down. `is_silent` gets the second and the index
-/// of the address.
 fn find_down_seconds(address_count: usize, is_silent: impl Fn(u64, usize) -> bool) -> Vec<u64> {
+    find_down_seconds_with(&FailureCause::new("connect", "timed out"), address_count, is_silent)
+}
+
+/// Probes the CDN for a minute, and returns the seconds in which it was down. `is_dead` gets the second and the index
+/// of the address.
+fn find_down_seconds_with(
+    cause: &FailureCause,
+    address_count: usize,
+    is_dead: impl Fn(u64, usize) -> bool,
+) -> Vec<u64> {
     let mut list = start_server().publisher().build_probe_list();
     list.targets.retain(|entry| entry.spec.named_host.is_some());
     let start = Instant::now();
@@ -46,10 +54,9 @@ fn find_down_seconds(address_count: usize, is_silent: impl Fn(u64, usize) -> boo
         for action in actions {
             let SchedulerAction::Start { probe, timeout, turn, .. } = action else { continue };
             let latency = Duration::from_millis(20);
-            running.push(match is_silent(second, turn % address_count) {
-                true => {
-                    (now + timeout, probe, ProbeResult::Failed(FailureCause::new("connect", "timed out")))
-                }
+            let failure_time = if cause.is_refused { latency } else { timeout };
+            running.push(match is_dead(second, turn % address_count) {
+                true => (now + failure_time, probe, ProbeResult::Failed(cause.clone())),
                 false => (now + latency, probe, ProbeResult::Succeeded(latency)),
             });
         }
@@ -112,6 +119,28 @@ fn cdn_with_scattered_working_addresses_returns_for_good_or_not_at_all() {
         let down = find_down_seconds(working.len(), |second, address| {
             (10..20).contains(&second) || second >= 20 && working.as_bytes()[address] == b'0'
         });
+        let last = down[down.len() - 1];
+        assert_eq!(down, Vec::from_iter(down[0]..=last), "{working}");
+        assert_eq!(last < 59, returns, "{working}: {last}");
+    }
+}
+
+#[test]
+fn cdn_with_refusing_addresses_returns_only_if_they_are_few() {
+    for (working, returns) in [
+        ("10", false),
+        ("1100", false),
+        ("11001100", false),
+        ("11110000", false),
+        ("110000111", false),
+        ("111111110000", false),
+        ("11110", true),
+        ("1111111100", true),
+    ] {
+        let down =
+            find_down_seconds_with(&FailureCause::refused("connect"), working.len(), |second, address| {
+                (10..20).contains(&second) || second >= 20 && working.as_bytes()[address] == b'0'
+            });
         let last = down[down.len() - 1];
         assert_eq!(down, Vec::from_iter(down[0]..=last), "{working}");
         assert_eq!(last < 59, returns, "{working}: {last}");
