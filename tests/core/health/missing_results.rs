@@ -231,18 +231,42 @@ fn address_that_failed_alone_does_not_return_with_its_node() {
 #[test]
 fn address_that_failed_alone_stays_down_across_a_restart_without_its_family() {
     for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
-        let mut sim = start_healthy(DUAL_STACK_CANARIES);
-        run(&mut sim, 20, &[("2001:db8:1::11", Fault::Timeout)]);
-        run(&mut sim, 15, &[lost]);
+        for first_dead in ["2001:db8:1::11", "sin-1"] {
+            let mut sim = start_healthy(DUAL_STACK_CANARIES);
+            run(&mut sim, 10, &[(first_dead, Fault::Timeout)]);
+            run(&mut sim, 20, &[("2001:db8:1::11", Fault::Timeout)]);
+            run(&mut sim, 15, &[lost]);
+
+            let mut sim = sim.restart_after(Duration::from_secs(1));
+            run_checking(&mut sim, 30, &[lost], |sim| {
+                assert!(!answers(sim)[1].contains("11"), "{first_dead}, {lost:?}")
+            });
+            run(&mut sim, 20, &[lost, ("sin-1", Fault::Timeout)]);
+            run(&mut sim, 20, &[lost]);
+            assert_eq!(answers(&sim), [SINGAPORE, "12 13"], "{first_dead}, {lost:?}");
+
+            run(&mut sim, 40, &[]);
+            keeps_singapore(&sim);
+        }
+    }
+}
+
+#[test]
+fn only_cluster_stays_when_ipv6_returns_after_a_start_without_it() {
+    let lost = ("ipv6", Fault::Timeout);
+    let singapore = CLUSTERS.split("[cluster.fra]").next().unwrap();
+    let clusters = singapore.replace("\"192.0.2.13\", ", "");
+    let keeps_ipv6 = |sim: &SimServer| assert_eq!(answers(sim)[1], SINGAPORE, "after {:?}", sim.uptime());
+
+    for seconds_before_restart in [0, 15] {
+        let mut sim = start_with(&clusters, "");
+        run(&mut sim, 20, &[]);
+        run(&mut sim, seconds_before_restart, &[lost]);
 
         let mut sim = sim.restart_after(Duration::from_secs(1));
-        run_checking(&mut sim, 30, &[lost], |sim| assert!(!answers(sim)[1].contains("11"), "{lost:?}"));
-        run(&mut sim, 20, &[lost, ("sin-1", Fault::Timeout)]);
-        run(&mut sim, 20, &[lost]);
-        assert_eq!(answers(&sim), [SINGAPORE, "12 13"], "{lost:?}");
-
-        run(&mut sim, 40, &[]);
-        keeps_singapore(&sim);
+        run(&mut sim, 5, &[lost]);
+        run_checking(&mut sim, 30, &[lost], keeps_ipv6);
+        run_checking(&mut sim, 20, &[], keeps_ipv6);
     }
 }
 

@@ -126,6 +126,7 @@ impl ProbeScheduler {
         let explains_failures = self.detectors[family as usize].since.is_none()
             && matches!(connectivity, Connectivity::FamilySuspected | Connectivity::FamilyLost);
         let lost_at = self.family_targets(family).filter_map(ScheduledTarget::last_success).max();
+        let has_worked_since_start = self.family_targets(family).any(ScheduledTarget::has_passed_since_start);
 
         for (serial, node) in &mut self.targets {
             if node.is_canary || !node.is_probed_over(family) {
@@ -133,9 +134,10 @@ impl ProbeScheduler {
             }
 
             let window = FAILURE_WINDOW + node.spec.check.interval;
-            let failed_before_start = node.timer.tracker().stable_since() < self.started_at;
+            let failed_earlier =
+                has_worked_since_start && node.timer.tracker().stable_since() < self.started_at;
             let worked_until_loss =
-                !failed_before_start && node.last_success().map(|time| time + window) >= lost_at;
+                !failed_earlier && node.last_success().map(|time| time + window) >= lost_at;
             let is_silent = !node.timer.tracker().is_unprobeable() && !node.timer.tracker().is_starting();
             let tracker = node.timer.tracker_mut();
             if explains_failures && worked_until_loss && is_silent {
@@ -188,8 +190,9 @@ impl ProbeScheduler {
                 && silent.contains(&*scheduled.spec.key.cluster)
         });
         // If a single cluster goes silent, its own network is the likelier cause, unless this server never
-        // reached it.
-        let was_reached = nodes().any(|scheduled| scheduled.last_success().is_some());
+        // reached it. The first successes after a suspicion do not count, because no node is up yet.
+        let was_reached = !self.is_suspected[family as usize]
+            && nodes().any(|scheduled| scheduled.last_success().is_some());
         if other_family_works && (silent.len() > 1 || !was_reached) {
             IsolationLevel::Suspected
         } else {
@@ -202,6 +205,11 @@ impl ScheduledTarget {
     /// Returns the verdict from probes, ignoring any frozen one.
     fn tracked_verdict(&self) -> Verdict {
         self.timer.tracker().verdict()
+    }
+
+    /// A status that was restored as up counts too.
+    fn has_passed_since_start(&self) -> bool {
+        self.timer.tracker().is_passing() || self.timer.tracker().went_down_at().is_some()
     }
 
     /// Returns whether the target's host responds to probes, even if only with an error or a refused

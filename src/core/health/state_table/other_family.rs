@@ -86,12 +86,14 @@ impl HealthTable {
             }
 
             let down_since = entry.status.tracker.stable_since();
-            let has_node_worked_since = self
+            let alone_since = self
                 .other_family_entries(TargetId(index as u32))
                 .map(HealthTableEntry::member_verdict)
-                .any(|other| other.is_passing() && other.recovered_at < Some(down_since));
-            if has_node_worked_since {
-                self.entries[index].coverage.restore_lone_failure(down_since);
+                .filter(|other| other.is_passing())
+                .map(|other| other.recovered_at.map_or(down_since, |time| time.max(down_since)))
+                .min();
+            if let Some(since) = alone_since {
+                self.entries[index].coverage.restore_lone_failure(since);
             }
         }
     }
