@@ -1,7 +1,7 @@
 //! Chooses which address of a hostname each probe uses.
 
 use super::state_machine::VerdictTracker;
-use super::verdict::FailureCause;
+use super::verdict::{FailureCause, Verdict};
 
 /// Counts *turns*. A probe uses the address whose index is its turn, modulo the number of addresses.
 ///
@@ -32,6 +32,11 @@ impl AddressRotation {
     /// A target that is down needs consecutive successes, so it stays with a working address once the last round of
     /// all addresses has shown it to be usable.
     pub(super) fn next_regular(&mut self, tracker: &VerdictTracker, fall: u32) -> usize {
+        // Otherwise an address could fail both a re-probe and this probe, and count twice toward `fall`.
+        if let Verdict::Suspect { .. } = tracker.raw_verdict().verdict {
+            return self.next_reprobe();
+        }
+
         let history = self.history.with_last_result(tracker);
         let stays = tracker.is_rising() && history.is_usable(self.address_count, fall);
         if !stays {
@@ -63,8 +68,7 @@ impl TurnHistory {
     /// Returns whether the failures neither outnumber the successes nor reach `fall` in a row, which would remove the
     /// target again. The latest turn must have passed, so that no run of failures spans two rounds.
     ///
-    /// An error counts twice. Unlike a timeout, it ends before a re-probe can supersede it, so a regular probe and a
-    /// re-probe of one address may both count. Fewer errors also make a [partial failure](super::partial_failure).
+    /// An error weighs twice as much as silence, because fewer make a [partial failure](super::partial_failure).
     fn is_usable(self, address_count: usize, fall: u32) -> bool {
         let mut successes = 0;
         let mut failures = 0;
@@ -77,9 +81,8 @@ impl TurnHistory {
                 continue;
             }
 
-            let weight = if self.errors >> turn & 1 == 1 { 2 } else { 1 };
-            failures += weight;
-            failures_in_a_row += weight;
+            failures += if self.errors >> turn & 1 == 1 { 2 } else { 1 };
+            failures_in_a_row += 1;
             if failures_in_a_row >= fall {
                 return false;
             }

@@ -133,8 +133,8 @@ fn cdn_with_refusing_addresses_returns_only_if_they_are_few() {
         ("11001100", false),
         ("11110000", false),
         ("110000111", false),
-        ("111111110000", false),
         ("11110", true),
+        ("11111111111111110000", true),
         ("1111111100", true),
     ] {
         let down =
