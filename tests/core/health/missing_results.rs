@@ -242,6 +242,9 @@ fn address_that_failed_alone_stays_down_across_a_restart_without_its_family() {
                 assert!(!answers(sim)[1].contains("11"), "{first_dead}, {lost:?}")
             });
             run(&mut sim, 20, &[lost, ("sin-1", Fault::Timeout)]);
+            run(&mut sim, 7, &[lost]);
+
+            let mut sim = sim.restart_after(Duration::from_secs(1));
             run(&mut sim, 20, &[lost]);
             assert_eq!(answers(&sim), [SINGAPORE, "12 13"], "{first_dead}, {lost:?}");
 

@@ -86,14 +86,9 @@ impl HealthTable {
             }
 
             let down_since = entry.status.tracker.stable_since();
-            let alone_since = self
-                .other_family_entries(TargetId(index as u32))
-                .map(HealthTableEntry::member_verdict)
-                .filter(|other| other.is_passing())
-                .map(|other| other.recovered_at.map_or(down_since, |time| time.max(down_since)))
-                .min();
-            if let Some(since) = alone_since {
-                self.entries[index].coverage.restore_lone_failure(since);
+            let id = TargetId(index as u32);
+            if self.other_family_entries(id).any(|other| other.member_verdict().is_passing()) {
+                self.entries[index].coverage.restore_lone_failure(down_since);
             }
         }
     }
