@@ -32,7 +32,7 @@ impl AddressRotation {
     /// A target that is down needs consecutive successes, so it stays with a working address once the last round of
     /// all addresses has shown it to be usable.
     pub(super) fn next_regular(&mut self, tracker: &VerdictTracker, fall: u32) -> usize {
-        // Otherwise an address could fail both a re-probe and this probe, and count twice toward `fall`.
+        // Repeating an address that a re-probe has just tried would count its failure twice toward `fall`.
         if let Verdict::Suspect { .. } = tracker.raw_verdict().verdict {
             return self.next_reprobe();
         }
@@ -68,7 +68,8 @@ impl TurnHistory {
     /// Returns whether the failures neither outnumber the successes nor reach `fall` in a row, which would remove the
     /// target again. The latest turn must have passed, so that no run of failures spans two rounds.
     ///
-    /// An error weighs twice as much as silence, because fewer make a [partial failure](super::partial_failure).
+    /// An error counts as two failures in the total, because [partial failure detection](super::partial_failure)
+    /// tolerates fewer errors than timeouts.
     fn is_usable(self, address_count: usize, fall: u32) -> bool {
         let mut successes = 0;
         let mut failures = 0;
