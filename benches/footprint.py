@@ -129,7 +129,7 @@ class Workload:
         return {"config": config, f"zones/{ZONE}": self.zone() + f"play {self.ttl_s} DYNA geoip!play\n"}
 
     def steerdns_files(self, dns_port: int, admin_port: int, closed_port: int) -> dict[str, str]:
-        config = f'edition = 2\nlisten = ["127.0.0.1:{dns_port}"]\nstate = "state"\n[admin]\nlisten = "127.0.0.1:{admin_port}"\n'
+        config = f'listen = ["127.0.0.1:{dns_port}"]\nstate = "state"\n[admin]\nlisten = "127.0.0.1:{admin_port}"\n'
         config += f'[geoip]\ndatabases = ["{self.database}"]\n' if self.database else ""
         topology = '[check.edge]\nkind = "http"\n'
         topology += f'port = {self.nodes.port}\ninterval = "{self.nodes.interval_ms}ms"\n' if self.nodes else f"port = {closed_port}\n"

@@ -77,7 +77,7 @@ def made(directory: Path) -> World:
             "country": {"iso_code": str(country)}, "autonomous_system_number": int(asn),
             "location": {"latitude": float(latitude), "longitude": float(longitude)}})
     database.to_db_file(str(directory / "networks.mmdb"))
-    write_files(directory, '[geoip]\ndatabases = ["networks.mmdb"]\n')
+    write_files(directory, '[geoip]\nbuiltin = "countries"\ndatabases = ["networks.mmdb"]\n')
 
     ms = np.stack([truth[key] for key in clusters["cluster"]], axis=1).astype(float)
     slow = truth["slow_evenings"][:, None] == clusters["cluster"]

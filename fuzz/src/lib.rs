@@ -66,6 +66,7 @@ listen = [\"127.0.0.1:5300\"]
 zones = \"zones\"
 nsid = \"ns1\"
 [geoip]
+builtin = 'countries'
 databases = [\"small.mmdb\"]
 geofeeds = [\"own.csv\"]
 [cookies]

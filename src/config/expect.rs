@@ -11,7 +11,6 @@ use crate::schema;
 use crate::text::networks;
 use crate::text::values::parse_name_in_zone;
 use steerdns_core::authority::impact::client_weights::SlotSource;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::expectation::spec::{Expectation, ExpectationClients, ExpectedAnswer};
@@ -39,10 +38,7 @@ pub fn parse_expectations(
     origin: &Name,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<RawExpectation> {
-    parse_document(source, &schema::EXPECTATIONS, Edition::LATEST, diagnostics, |table| {
-        parse_root_table(table, origin)
-    })
-    .0
+    parse_document(source, &schema::EXPECTATIONS, diagnostics, |table| parse_root_table(table, origin)).0
 }
 
 fn parse_root_table(mut table: TableReader<'_>, origin: &Name) -> Vec<RawExpectation> {

@@ -81,7 +81,6 @@ pub(super) fn render_zone_toml(
 pub(super) fn render_server_toml(databases: &[(PathBuf, bool)], banner: &str) -> String {
     let mut out = format!(
         "# Server configuration. {banner}\n# Run `steerdns check` to validate it.\n\n\
-         edition = 2\n\
          listen = [\"127.0.0.1:5300\", \"[::1]:5300\"]   # for testing; in production, use public addresses and port 53\n\n"
     );
     let paths = |wanted: bool| {

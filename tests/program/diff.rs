@@ -238,7 +238,7 @@ fn platform_repo(clusters: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("zones")).unwrap();
     for (file, text) in [
-        ("steerdns.toml", "edition = 2\nlisten = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\n"),
+        ("steerdns.toml", "listen = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\n"),
         (CLUSTERS_FILE, clusters),
         (SERVICES_FILE, PLAY_SERVICE),
         (ZONE_FILE, "$TTL 1h\n@ SOA ns.example. h 1 1h 15m 2w 5m\n@ NS ns.example.\n"),
@@ -717,24 +717,19 @@ fn unchanged_serial_of_a_zone_with_secondaries_is_reported() {
 }
 
 #[test]
-fn adopting_an_edition_lists_every_default_that_changes() {
-    let directory = with_small_geoip(copy_example());
-    replace_in_file(directory.path(), "steerdns.toml", "edition = 2", "edition = 1");
-    let repo = init_repo(directory);
-    replace_in_file(repo.path(), "steerdns.toml", "edition = 1", "edition = 2");
-    // The new `distance` moves whole countries, which would overload clusters at the default peak.
-    let output = run_diff(repo.path(), &["--fail-if-broken", "--peak", "10%"]);
+fn slower_check_lists_the_ttl_that_it_needs() {
+    let repo = init_repo(with_small_geoip(copy_example()));
+    replace_in_file(
+        repo.path(),
+        "zones/clusters.toml",
+        "[check.edge]\n",
+        "[check.edge]\ninterval = \"2s\"\n",
+    );
+    let output = run_diff(repo.path(), &["--fail-if-broken"]);
+
     let report = stdout_text(&output);
     assert!(output.status.success(), "{report}");
-    for line in [
-        "  ~ edition: 1 -> 2",
-        "  ~ reload.losses: tell -> hold",
-        "  ~ play.live.example.com.: ttl 20s -> ttl 5s",
-        "  ~ sin: ramp 0s -> ramp 30s",
-        "  ~ edge: interval 1s, rise 5, timeout 2.5s -> interval 500ms, rise 10, timeout 2.2s",
-    ] {
-        assert!(report.contains(line), "`{line}` is not in:\n{report}");
-    }
+    assert!(report.contains("  ~ play.live.example.com.: ttl 5s -> ttl 8s"), "{report}");
 }
 
 #[test]
@@ -897,7 +892,7 @@ fn diff_reports_what_an_edit_does_and_nothing_else() {
         ("k8s.test.zone", "$TTL 1h\n@ SOA ns.example. h 1 1h 15m 2w 5m\n@ NS ns.example.\n"),
     ];
     let server = format!(
-        "edition = 2\nlisten = ['127.0.0.1:0']\nkey.ams.secret = '{}A='\ngeoip.databases = ['countries.mmdb']\n",
+        "listen = ['127.0.0.1:0']\nkey.ams.secret = '{}A='\ngeoip.databases = ['countries.mmdb']\n",
         "a".repeat(42)
     );
     let write = |from: &str, to: &str| {

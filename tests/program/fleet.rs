@@ -43,7 +43,7 @@ impl TestFleet {
                 if number == 1 { String::new() } else { format!("peers = [\"{}\"]\n", fleet_addrs[0]) };
             let config = format!(
                 "listen = [\"127.0.0.1:0\"]\nnsid = \"ns{number}\"\nzones = \"../zones\"\n\
-                 [geoip]\ndatabases = [\"../countries.mmdb\"]\ngeofeeds = [\"../own.csv\"]\n\
+                 [geoip]\nbuiltin = 'countries'\ndatabases = [\"../countries.mmdb\"]\ngeofeeds = [\"../own.csv\"]\n\
                  [admin]\nlisten = \"127.0.0.1:0\"\n\
                  [fleet]\nname = \"ns{number}\"\nlisten = \"{port}\"\n{peers}{extra_config}"
             );
@@ -309,7 +309,8 @@ fn drain_waits_for_a_nameserver_that_lacks_the_override() {
     let mut fleet = TestFleet::start(2, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
     assert!(fleet.servers.pop().unwrap().stop().success());
-    let drain = |timeout| ["drain", "sin-1", "--why", "disk", "--wait", "--timeout", timeout];
+    let drain =
+        |timeout| ["drain", "sin-1", "--why", "disk", "--wait", "--ignore-browsers", "--timeout", timeout];
     let output = fleet.servers[0].run_cli(&drain("0s"));
     let message = String::from_utf8(output.stderr).unwrap();
     assert!(
@@ -677,7 +678,7 @@ fn manual_failback_applies_on_all_nameservers_including_one_that_was_offline() {
     let mut fleet = TestFleet::start(3, "");
     fleet.wait_for_answers(&["192.0.2.11", "192.0.2.12"]);
     let clusters = std::fs::read_to_string(fleet.fixture.path("zones/clusters.toml")).unwrap();
-    let manual = clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\n");
+    let manual = clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\nramp = \"0s\"\n");
     fleet.fixture.write_file("zones/clusters.toml", &manual);
     fleet.servers.iter().for_each(|server| _ = server.cli_stdout(&["reload"]));
     // One nameserver is offline while the cluster fails and recovers.
@@ -814,25 +815,6 @@ fn untrusted_connections_are_rejected_with_one_log_line() {
     foreign.wait_for_log(0, &format!("cannot connect to fleet peer {}: ", fleet.fleet_addrs[0]));
     assert_eq!(list_unreachable(&foreign), [fleet.fleet_addrs[0].to_string()]);
     wait_until("the fleet is still connected", || fetch_status(&fleet.servers[0])["fleet"]["alone"] == false);
-}
-
-#[test]
-fn member_that_reloads_into_another_edition_is_reported() {
-    let fleet = TestFleet::start(2, "");
-    let editions = || {
-        let status = fetch_status(&fleet.servers[0]);
-        [0, 1].map(|index| status["fleet"]["servers"][index]["edition"].as_u64())
-    };
-    wait_until("both editions are known", || editions() == [Some(1); 2]);
-    let config = std::fs::read_to_string(fleet.config_path(2)).unwrap();
-    std::fs::write(fleet.config_path(2), format!("edition = 2\n{config}")).unwrap();
-    fleet.servers[1].cli_stdout(&["reload"]);
-    wait_until("the difference is reported", || {
-        let differ = fetch_status(&fleet.servers[0])["fleet"]["differ"].take();
-        editions() == [Some(1), Some(2)] && differ.as_array().unwrap().contains(&json!("files"))
-    });
-    let table = fleet.servers[0].cli_stdout(&["status", "--fleet", "--format", "text"]);
-    assert!(table.contains("differs (edition 2)"), "{table}");
 }
 
 #[test]

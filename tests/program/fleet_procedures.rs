@@ -178,7 +178,10 @@ impl OperatedFleet {
     /// Drains a node through the member `via`.
     fn assert_healthy(&self, procedure: &str, via: &str) {
         self.wait_until_settled(procedure);
-        self.run(via, &["drain", "sin-1", "--reason", procedure, "--wait", "--timeout", "2m"]);
+        self.run(
+            via,
+            &["drain", "sin-1", "--reason", procedure, "--wait", "--ignore-browsers", "--timeout", "2m"],
+        );
         for (name, server) in &self.running {
             assert_eq!(resolve_play(server, SINGAPORE), ["192.0.2.12"], "{name} after {procedure}");
         }

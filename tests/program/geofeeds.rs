@@ -65,8 +65,8 @@ fn server_with_a_city_database_answers_with_the_nearest_cluster() {
     fixture.write_file(
         "steerdns.toml",
         &config.replace(
-            "databases = [\"countries.mmdb\"]",
-            "builtin = \"regions\"\ndatabases = [\"city.mmdb\"]",
+            "builtin = 'countries'\ndatabases = [\"countries.mmdb\"]",
+            "databases = [\"city.mmdb\"]",
         ),
     );
     let server = fixture.start_warm_server();

@@ -77,23 +77,6 @@ fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
 }
 
 #[test]
-fn check_notes_a_configuration_that_does_not_select_a_geoip_table() {
-    let dir = tempfile::tempdir().unwrap();
-    let (code, output) =
-        run_init(dir.path(), &format!("{ZONE_FLAG} --cluster iad=192.0.2.1 --cluster sjc=192.0.2.2"));
-    assert_eq!(code, 0, "{output}");
-    let old_config = read_file(dir.path(), "steerdns.toml").replace("edition = 2", "");
-    fs::write(dir.path().join("steerdns.toml"), old_config).unwrap();
-    let diagnostics = check_diagnostics(dir.path());
-    assert!(
-        matches!(&diagnostics[..], [note] if note.contains("note: ") && note.contains("builtin = \"regions\"")),
-        "{diagnostics:?}"
-    );
-    let summary = run_steerdns(&["check"], &dir.path().join("steerdns.toml")).stdout;
-    assert!(String::from_utf8(summary).unwrap().contains("\nedition 1 ("));
-}
-
-#[test]
 fn five_cities_from_flags_serve_each_client_from_the_nearest() {
     let (dir, node) = (tempfile::tempdir().unwrap(), MockWebhook::start(&[]));
     let probe = node.address;
@@ -117,7 +100,6 @@ fn five_cities_from_flags_serve_each_client_from_the_nearest() {
             && output.ends_with("  ns2.live.example.com.  A     203.0.113.53\n"),
         "{output}"
     );
-    assert!(read_file(dir.path(), "steerdns.toml").contains("\nedition = 2 "));
     assert_eq!(read_file(dir.path(), ".gitignore"), "/state/\n");
     assert_check_is_clean(dir.path());
     let server = ServerProcess::start(&dir.path().join("steerdns.toml"));

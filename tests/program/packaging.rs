@@ -85,7 +85,6 @@ fn replace_example(directory: &Path, first_node: &str) -> ServerProcess {
     init.args(["init", "--force", "--zone", "tv.example.org", "--listen", &listen, "--cluster", &cluster]);
     assert_succeeds(init.arg("--into").arg(directory));
     let text = fs::read_to_string(&config).unwrap();
-    assert!(text.contains("edition = 2"), "{text}");
     fs::write(&config, text.replace("127.0.0.1:9353", "127.0.0.1:0")).unwrap();
     ServerProcess::start(&config)
 }

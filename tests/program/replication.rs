@@ -63,7 +63,7 @@ impl FleetFixture {
     fn write_config(&self, number: usize, extra: &str) {
         fs::create_dir_all(self.fixture.path(&format!("ns{number}"))).unwrap();
         let config = format!(
-            "listen = [\"127.0.0.1:0\"]\nzones = \"../zones\"\n[geoip]\ndatabases = [\"../countries.mmdb\"]\n\
+            "listen = [\"127.0.0.1:0\"]\nzones = \"../zones\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"../countries.mmdb\"]\n\
              geofeeds = [\"../own.csv\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n{}{extra}",
             keys_toml(&["ci"])
         );

@@ -25,7 +25,7 @@ use super::server_process::{ServerProcess, wait_until};
 pub(crate) const SINGAPORE: &str = "11.0.1.0/24";
 pub(crate) const GERMANY: &str = "11.16.1.0/24";
 
-pub(crate) const SERVER_TOML: &str = "listen = [\"127.0.0.1:0\"]\nnsid = \"test\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\n\
+pub(crate) const SERVER_TOML: &str = "listen = [\"127.0.0.1:0\"]\nnsid = \"test\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n\
                                  geofeeds = [\"own.csv\"]\n\
                                  [admin]\nlisten = \"127.0.0.1:0\"\n";
 pub(crate) const ZONE_TEXT: &str = "$TTL 1h\n@ SOA ns1 hostmaster.example.com. 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n\
@@ -145,6 +145,12 @@ impl ServerFixture {
         // Rename a complete file into place, because the server may read it at any time.
         fs::write(self.path("fresh"), text).unwrap();
         fs::rename(self.path("fresh"), self.path(name)).unwrap();
+    }
+
+    /// Lets the server apply destructive reloads without confirmation.
+    pub(crate) fn allow_destructive_reloads(&self) {
+        let config = fs::read_to_string(self.config_path()).unwrap();
+        self.write_file("steerdns.toml", &format!("{config}[reload]\nlosses = 'tell'\n"));
     }
 
     /// Returns the path of steerdns.toml.

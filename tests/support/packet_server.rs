@@ -25,6 +25,7 @@ listen = [\"127.0.0.1:5300\"]
 zones = \"zones\"
 nsid = \"ns1\"
 [geoip]
+builtin = 'countries'
 databases = [\"test-country.mmdb\"]
 geofeeds = [\"own.csv\"]
 [explain]
@@ -44,7 +45,7 @@ allow = [\"192.0.2.7\", { key = \"test\" }, { key = \"wide\" }]
 const MINIMAL_SERVER_TOML: &str = "
 listen = [\"127.0.0.1:5300\"]
 zones = \"zones\"
-geoip = { databases = [\"test-country.mmdb\"] }
+geoip = { builtin = 'countries', databases = [\"test-country.mmdb\"] }
 ";
 
 const CLUSTERS_TOML: &str = "

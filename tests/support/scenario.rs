@@ -17,8 +17,8 @@
 //! after 1s                          advances time
 //! ask play.live.example.com A ecs 20.2.0.0/16 from 9.9.9.9 tcp do nsid edns 512 chaos turn 1 in order
 //!     NOERROR aa scope 16                                  RCODE, flags, ECS scope
-//!     play.live.example.com. 20 A 192.0.2.11               a record; the order of addresses is ignored
-//!     play.live.example.com. 20 A 1 of 192.0.2.11 192.0.2.12      that many of these, without duplicates
+//!     play.live.example.com. 5 A 192.0.2.11               a record; the order of addresses is ignored
+//!     play.live.example.com. 5 A 1 of 192.0.2.11 192.0.2.12      that many of these, without duplicates
 //!     authority: …    additional: …
 //! ```
 //!
@@ -285,6 +285,7 @@ fn check_explanation(sim: &SimServer, query: &TestQuery, subnet: Option<&str>) -
     let answer = words_after("answer ");
     let named: Vec<IpAddr> = answer.iter().filter_map(|word| word.parse().ok()).collect();
     let rotates = answer.iter().any(|word| word == "rotates");
+    let mut has_shorter_answer = false;
     for rotation in 0..16 {
         let ask = |name: &str| response_lines(sim, &build_query(name, qtype), 257 * rotation);
         let mut response = ask(&query.name);
@@ -296,9 +297,13 @@ fn check_explanation(sim: &SimServer, query: &TestQuery, subnet: Option<&str>) -
         let records =
             response.iter().filter(|line| is_address_record(line) && !line.starts_with("additional:"));
         let served: Vec<IpAddr> = records.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
-        if !served.iter().all(|address| named.contains(address)) || rotates != (served.len() < named.len()) {
+        if !served.iter().all(|address| named.contains(address)) {
             return fail(&format!("contradicts the answer {response:?}"));
         }
+        has_shorter_answer |= served.len() < named.len();
+    }
+    if rotates != has_shorter_answer {
+        return fail("is wrong about whether the addresses rotate");
     }
 
     let skipped = words_after("skipped ");
@@ -468,7 +473,7 @@ fn matches_expected(expected: &[String], actual: &[String]) -> bool {
     rest.is_empty()
 }
 
-/// Parses `name 20 A 2 of x y z` into the record prefix, the count and the candidate addresses.
+/// Parses `name 5 A 2 of x y z` into the record prefix, the count and the candidate addresses.
 fn parse_subset_line(line: &str) -> Option<(&str, usize, Vec<&str>)> {
     let (before, candidates) = line.split_once(" of ")?;
     let (prefix, count) = before.rsplit_once(' ')?;

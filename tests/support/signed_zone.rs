@@ -87,7 +87,7 @@ pub fn config_files(dnssec: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:0\"]\nzones = \"zones\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"zones\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     files.insert(
         "zones/clusters.toml",

@@ -71,7 +71,7 @@ engine = "%s"
 [geoip]
 %s
 geofeeds = ["own.csv"]
-""" % (port, threads, engine, 'databases = ["%s"]' % mmdb if mmdb else 'builtin = "regions"'))
+""" % (port, threads, engine, 'builtin = "countries"\ndatabases = ["%s"]' % mmdb if mmdb else ''))
     return [binary, "serve", "--config", d + "/steerdns.toml"]
 
 
@@ -99,6 +99,7 @@ state = "state"
 [udp]
 threads = 1
 [geoip]
+builtin = "countries"
 databases = ["%s"]
 """ % (port, mmdb))
     return [binary, "serve", "--config", d + "/steerdns.toml"]

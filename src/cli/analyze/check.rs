@@ -13,7 +13,6 @@ use crate::cli::{ConfigArgs, print_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::server::ServerConfig;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_count;
 use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
@@ -220,15 +219,7 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
         format_count(targets.count(), "probe target"),
     ];
 
-    let edition = match loaded.server.edition {
-        Edition::LATEST => format!("edition {}", Edition::LATEST),
-        older => format!(
-            "edition {older} (for better defaults, set `edition = {}` in steerdns.toml and preview the change \
-             with `steerdns diff`)",
-            Edition::LATEST
-        ),
-    };
-    let mut lines = vec![counts.join(", "), edition];
+    let mut lines = vec![counts.join(", ")];
     lines.extend(stored_nodes.describe(plan));
 
     for database in &loaded.geo_data.databases {

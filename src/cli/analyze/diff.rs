@@ -97,7 +97,7 @@ struct ConfigVersion {
     simulation: SimulationBaseline,
     /// The server's state directory.
     state_dir: PathBuf,
-    /// The edition, and the settings of steerdns.toml whose defaults depend on it.
+    /// The settings of steerdns.toml that affect routing or reloads.
     settings: BTreeMap<&'static str, String>,
     effective_settings: EffectiveSettings,
     masked_names: MaskedNames,
@@ -435,7 +435,6 @@ fn describe_settings(server: &ServerConfig, table: Option<BuiltinTable>) -> BTre
     let table = BuiltinTable::ALL.into_iter().find(|(_, candidate)| Some(*candidate) == table);
     let losses = RemovalPolicy::ALL.into_iter().find(|(_, policy)| *policy == server.reload.removal_policy);
     BTreeMap::from([
-        ("edition", server.edition.to_string()),
         ("geoip.builtin", table.map_or("unused", |(keyword, _)| keyword).into()),
         ("reload.losses", losses.map_or("", |(keyword, _)| keyword).into()),
     ])

@@ -8,7 +8,7 @@ use crate::cli::support::table::format_age;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
 
-/// Whether to wait for the DNS caches of browsers, if the server's edition does.
+/// Whether to wait for the DNS caches of browsers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BrowserCaches {
     Await,

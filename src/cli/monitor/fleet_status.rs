@@ -60,11 +60,7 @@ fn nameserver_row(server: &NameserverStatus, local: &NameserverStatus) -> Vec<St
         count => format!("{count} behind"),
     };
     let compare = |theirs: &str, ours: &str| if theirs == ours { "same" } else { "differs" }.to_owned();
-    let config = match server.edition {
-        edition @ 1.. if edition != local.edition => format!("differs (edition {edition})"),
-        _ if server.has_same_config(local) => "same".into(),
-        _ => "differs".into(),
-    };
+    let config = if server.has_same_config(local) { "same" } else { "differs" }.to_owned();
     vec![
         server.server.clone(),
         server.region.clone(),

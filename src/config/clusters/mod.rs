@@ -27,7 +27,6 @@ use crate::schema;
 use crate::server::fleet::{RawVantage, parse_vantage};
 use crate::text::geo_codes::parse_country;
 use crate::text::wording::format_value;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::quorum::MAX_VANTAGES;
@@ -78,8 +77,6 @@ pub struct RawCluster {
     /// The slow start duration: how long the cluster, or one of its nodes, takes to regain its full share of
     /// clients.
     pub slow_start: Duration,
-    /// See [`Cluster::has_admission_control`](steerdns_core::topology::cluster::Cluster).
-    pub has_admission_control: bool,
     /// How traffic fails back after an outage of the whole cluster.
     pub failback: FailbackMode,
     /// The override for all nodes without one of their own.
@@ -102,19 +99,14 @@ pub struct RawCluster {
 
 impl RawCluster {}
 
-pub fn parse_clusters_config(
-    source: &Arc<SourceFile>,
-    edition: Edition,
-    diagnostics: &mut Vec<Diagnostic>,
-) -> ClustersConfig {
-    let (file, parse_status) =
-        parse_document(source, &schema::CLUSTERS, edition, diagnostics, parse_root_table);
+pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
+    let (file, parse_status) = parse_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
     ClustersConfig { parse_status, ..file }
 }
 
-pub(crate) fn missing_clusters_config(edition: Edition) -> ClustersConfig {
+pub(crate) fn missing_clusters_config() -> ClustersConfig {
     let empty = Arc::new(SourceFile { path: schema::CLUSTERS.name.into(), text: String::new() });
-    ClustersConfig { exists: false, ..parse_clusters_config(&empty, edition, &mut Vec::new()) }
+    ClustersConfig { exists: false, ..parse_clusters_config(&empty, &mut Vec::new()) }
 }
 
 fn parse_root_table(mut table: TableReader<'_>) -> ClustersConfig {
@@ -202,7 +194,6 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
     let min_nodes_span = table.peek("min_nodes").map_or_else(|| table.span().clone(), |value| value.span);
     let min_nodes = SpannedValue { value: table.take_integer("min_nodes"), span: min_nodes_span };
     let slow_start = table.take_duration("ramp");
-    let has_admission_control = table.edition() >= Edition::V2 && !slow_start.is_zero();
     let failback = table.take_enum("failback", &FailbackMode::ALL);
     let static_override = table.take("override").and_then(|value| parse_override(&value));
 
@@ -281,7 +272,6 @@ fn parse_cluster_table(key: SpannedValue<Arc<str>>, mut table: TableReader<'_>) 
         check,
         min_nodes,
         slow_start,
-        has_admission_control,
         failback,
         static_override,
         nodes,
@@ -335,7 +325,7 @@ mod tests {
     fn parse_valid_config(text: &str) -> ClustersConfig {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
-        let file = parse_clusters_config(&source, Edition::V1, &mut diagnostics);
+        let file = parse_clusters_config(&source, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file
     }

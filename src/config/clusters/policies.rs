@@ -11,7 +11,6 @@ use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates};
 use crate::text::geo_codes;
 use crate::text::networks;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::steering::distance::DistanceModel;
 use steerdns_core::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
 use steerdns_core::topology::geo::location::Prefix;
@@ -137,10 +136,6 @@ pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedVal
     let rules: Vec<RawRule> = rules.iter().filter_map(parse_rule).collect();
     warn_unreachable_rules(&rules, table.diagnostics());
     RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
-}
-
-pub(crate) fn default_distance(edition: Edition) -> DistanceModel {
-    if edition >= Edition::V2 { DistanceModel::Backbone } else { DistanceModel::GreatCircle }
 }
 
 /// Parses `quality`. `{}` selects the defaults.
@@ -295,7 +290,7 @@ mod tests {
     fn parse_valid_policy(text: &str) -> RawPolicy {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/clusters.toml".into(), text: text.into() });
-        let mut file = clusters::parse_clusters_config(&source, Edition::V1, &mut diagnostics);
+        let mut file = clusters::parse_clusters_config(&source, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file.policies.remove(0)
     }

@@ -12,7 +12,6 @@ use crate::schema::{FileSchema, FleetComparison, KeyPresence, KeySchema, TableSc
 use crate::text::duration::{format_duration, parse_duration};
 use crate::text::wording::redact_url_secrets;
 use steerdns_core::authority::plan::effective_settings::{FleetValue, Setting};
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::digest::stable_digest;
 
 /// The default of a table whose absence means the same as an empty table.
@@ -21,38 +20,35 @@ const EMPTY_TABLE: &str = "{}";
 /// The keys that lead to a value. An element of a list of tables has a key such as `rule[1]`.
 pub(crate) type KeyPath = Vec<String>;
 
-/// Returns the values that differ from their defaults in edition 1. A table that matters even if it is empty has an
+/// Returns the values that differ from their defaults. A table that matters even if it is empty has an
 /// entry of its own. A path that is a key of `file_summaries` is replaced by the summary.
 pub(crate) fn list_settings(
     source: &SourceFile,
     schema: &FileSchema,
-    edition: Edition,
     file_summaries: &HashMap<PathBuf, String>,
 ) -> Vec<(KeyPath, Setting)> {
-    walk(source, schema, edition, file_summaries).settings
+    walk(source, schema, file_summaries).settings
 }
 
 /// Returns each path in the document, with its dotted key.
 pub(crate) fn list_paths(source: &SourceFile, schema: &FileSchema) -> Vec<(String, PathBuf)> {
-    walk(source, schema, Edition::V1, &HashMap::new()).paths
+    walk(source, schema, &HashMap::new()).paths
 }
 
 fn walk<'w>(
     source: &'w SourceFile,
     schema: &FileSchema,
-    edition: Edition,
     file_summaries: &'w HashMap<PathBuf, String>,
 ) -> Walker<'w> {
     let (root, _) = DeTable::parse_recoverable(&source.text);
     let mut walker =
-        Walker { source, edition, file_summaries, path: Vec::new(), settings: Vec::new(), paths: Vec::new() };
+        Walker { source, file_summaries, path: Vec::new(), settings: Vec::new(), paths: Vec::new() };
     walker.visit_table(schema.root, &|name| entry(root.get_ref(), name));
     walker
 }
 
 struct Walker<'w> {
     source: &'w SourceFile,
-    edition: Edition,
     file_summaries: &'w HashMap<PathBuf, String>,
     path: KeyPath,
     settings: Vec<(KeyPath, Setting)>,
@@ -67,22 +63,9 @@ impl Walker<'_> {
     ) {
         let kind = get("kind").and_then(DeValue::as_str);
         for key in schema.keys_for_kind(kind) {
-            match get(key.name) {
-                Some(value) => {
-                    self.within(key.name.into(), |walker| walker.visit_value(key, &key.value_type, value))
-                }
-                None => self.visit_absent(key),
+            if let Some(value) = get(key.name) {
+                self.within(key.name.into(), |walker| walker.visit_value(key, &key.value_type, value));
             }
-        }
-    }
-
-    fn visit_absent(&mut self, key: &'static KeySchema) {
-        let Some(default) = key.default_in(self.edition) else { return };
-        if let ValueType::Table(schema) = key.value_type {
-            self.within(key.name.into(), |walker| walker.visit_table(schema, &|_| None));
-        } else if Some(default) != key.default_in(Edition::V1) {
-            let setting = Setting::new(format_default(&key.value_type, default));
-            self.within(key.name.into(), |walker| walker.add(key, setting));
         }
     }
 
@@ -138,7 +121,7 @@ impl Walker<'_> {
     ) {
         let is_required =
             |key: &KeySchema| matches!(key.presence, KeyPresence::Required | KeyPresence::RequiredUnless(_));
-        if key.default_in(Edition::V1) == Some(EMPTY_TABLE) || schema.all_keys().any(is_required) {
+        if key.default_text() == Some(EMPTY_TABLE) || schema.all_keys().any(is_required) {
             return;
         }
         let is_flag = value_type.alternatives().iter().any(|form| matches!(form, ValueType::Boolean));
@@ -180,7 +163,7 @@ impl Walker<'_> {
     }
 
     fn add(&mut self, key: &'static KeySchema, setting: Setting) {
-        let default = key.default_in(Edition::V1).filter(|default| !matches!(*default, EMPTY_TABLE | "[]"));
+        let default = key.default_text().filter(|default| !matches!(*default, EMPTY_TABLE | "[]"));
         let default = default.map(|default| format_default(&key.value_type, default));
         if setting.items != default.as_slice() {
             self.settings.push((self.path.clone(), Setting { default, ..setting }));

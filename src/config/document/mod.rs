@@ -31,7 +31,6 @@ pub use paths::normalize_path;
 pub(crate) use paths::resolve_relative_path;
 use spanned::DocumentContext;
 pub use spanned::{ParseStatus, SpannedValue};
-use steerdns_core::base::edition::Edition;
 pub(crate) use table::TableReader;
 pub(crate) use value::ConfigValue;
 
@@ -42,7 +41,6 @@ pub(crate) use value::ConfigValue;
 pub(crate) fn parse_document<T>(
     source: &Arc<SourceFile>,
     schema: &schema::FileSchema,
-    edition: Edition,
     diagnostics: &mut Vec<Diagnostic>,
     visit: impl FnOnce(TableReader<'_>) -> T,
 ) -> (T, ParseStatus) {
@@ -51,8 +49,7 @@ pub(crate) fn parse_document<T>(
     let syntax = SyntaxReport::new(source, &lines, root.get_ref(), &errors);
     let parse_status = if errors.is_empty() { ParseStatus::Complete } else { ParseStatus::Partial };
     let sink = DiagnosticSink::default();
-    let document =
-        DocumentContext { source, parse_status, edition, root_schema: schema.root, diagnostics: &sink };
+    let document = DocumentContext { source, parse_status, root_schema: schema.root, diagnostics: &sink };
     let table = TableReader::new(
         document,
         schema.root,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use crate::diagnostic::{DiagnosticSink, SourceFile, SourceSpan};
 use crate::schema;
-use steerdns_core::base::edition::Edition;
 
 /// A value and its span in the source file.
 #[derive(Clone, Debug)]
@@ -34,7 +33,6 @@ pub enum ParseStatus {
 pub(super) struct DocumentContext<'d> {
     pub(super) source: &'d Arc<SourceFile>,
     pub(super) parse_status: ParseStatus,
-    pub(super) edition: Edition,
     pub(super) root_schema: &'static schema::TableSchema,
     pub(super) diagnostics: &'d DiagnosticSink,
 }

@@ -12,7 +12,6 @@ use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::schema::{self, KeySchema, ValueType};
 use crate::text::duration;
 use crate::text::wording::{closest_match, format_value};
-use steerdns_core::base::edition::Edition;
 use steerdns_core::base::text::format_list;
 
 type TomlEntry<'d> = (&'d Spanned<Cow<'d, str>>, &'d Spanned<DeValue<'d>>);
@@ -71,15 +70,6 @@ impl<'d> TableReader<'d> {
         self.diagnostics().push(diagnostic);
     }
 
-    pub(crate) fn edition(&self) -> Edition {
-        self.document.edition
-    }
-
-    /// Selects the defaults of the keys and nested tables that are taken from now on.
-    pub(crate) fn set_edition(&mut self, edition: Edition) {
-        self.document.edition = edition;
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.is_empty
     }
@@ -130,7 +120,7 @@ impl<'d> TableReader<'d> {
 
     /// Panics if the schema has no valid default.
     pub(crate) fn default_value<T>(&self, name: &str, parse: impl Fn(&'static str) -> Option<T>) -> T {
-        let default = self.key_schema(name).default_in(self.edition()).and_then(parse);
+        let default = self.key_schema(name).default_text().and_then(parse);
         default.expect("the key must have a valid default in config/schema/")
     }
 

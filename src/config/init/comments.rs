@@ -3,7 +3,6 @@
 /// The comments in one language. Each is a single line, without the leading `#` or `;`.
 pub(super) struct TemplateComments {
     pub(super) server: &'static str,
-    pub(super) edition: &'static str,
     pub(super) listen: &'static str,
     pub(super) state: &'static str,
     pub(super) nsid: &'static str,
@@ -22,7 +21,6 @@ pub(super) struct TemplateComments {
     pub(super) location: &'static str,
     pub(super) probe: &'static str,
     pub(super) services: &'static str,
-    pub(super) detect_within: &'static str,
     pub(super) ipv6: &'static str,
     pub(super) backup: &'static str,
     pub(super) zone: &'static str,
@@ -33,7 +31,6 @@ pub(super) struct TemplateComments {
 pub(super) const ENGLISH: TemplateComments = TemplateComments {
     server: "Server settings. Run `steerdns check` to validate them, or `steerdns schema --words` to list \
          all keys.",
-    edition: "selects the defaults, such as a TTL of 5 seconds (docs/upgrades.md)",
     listen: "UDP and TCP listen addresses; in production, use this machine's addresses and port 53",
     state: "directory for persistent state; it contains secrets, so keep it out of Git",
     nsid: "server name shown in alerts and in `dig +nsid` output",
@@ -56,8 +53,6 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     probe: "A node's `probe` key sends its health checks to an address other than the one in DNS responses.",
     services: "Services. Each client is routed to the nearest healthy cluster unless a rule applies \
                (docs/routing.md).",
-    detect_within: "maximum acceptable time to detect a failure; set because stream checks can take longer \
-         than the TTL",
     ipv6: "answers AAAA queries from the nearest cluster that has IPv6; use \"off\" to disable AAAA answers",
     backup: "a second name with each client's next cluster, for backup URLs",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
@@ -67,7 +62,6 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
 
 pub(super) const CHINESE: TemplateComments = TemplateComments {
     server: "本机配置。`steerdns check` 校验全部文件，`steerdns schema --words` 列出所有配置项。",
-    edition: "选用哪一版默认值，如 5 秒 TTL（docs/upgrades.md）",
     listen: "UDP 和 TCP；上线时改为本机地址的 53 端口",
     state: "重启后仍需保留的状态；含密钥，不要提交到 git",
     nsid: "本机的名字，用于告警和 `dig +nsid`",
@@ -85,7 +79,6 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     location: "纬度, 经度",
     probe: "`probe` 是探测地址，可以与解析返回的地址不同。",
     services: "调度域名：默认把观众解析到最近的健康集群，也可以配置规则（docs/routing.md）。",
-    detect_within: "拉流检查发现故障的耗时可能超过 TTL；已包含多台权威 DNS 投票的时间",
     ipv6: "部分集群没有 IPv6：AAAA 返回最近的有 IPv6 的集群；也可设为 \"off\"",
     backup: "备用域名，返回每个客户端的下一个集群，用作备用地址",
     zone: "静态记录。父域里要配置同样的 NS 记录和 glue 记录。",

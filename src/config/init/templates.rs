@@ -3,21 +3,16 @@
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use super::comments::{CHINESE, ENGLISH, TemplateComments};
 use super::input::kind_for_port;
 use super::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitNameserver, InitService};
 use crate::clusters::location::{format_city, format_point};
-use crate::text::duration::format_duration;
-use steerdns_core::base::edition::Edition;
 
 /// The column at which trailing comments start.
 const COMMENT_COLUMN: usize = 36;
 /// Placeholder nameserver addresses, used if the operator gives none (RFC 5737).
 const EXAMPLE_NS_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 53), Ipv4Addr::new(203, 0, 113, 53)];
-/// The `detect_within` of a service with a stream check: 6.9 s for the default timing, plus 2 s for a fleet.
-const STREAM_DETECT_WITHIN: Duration = Duration::from_secs(9);
 
 /// RFC 1035 §2.3.4.
 const MAX_LABEL_LEN: usize = 63;
@@ -49,7 +44,6 @@ impl InitConfig {
         let comments = self.comments();
         let lines = [
             format!("# {}\n", comments.server),
-            append_comment(format!("edition = {}", Edition::LATEST), comments.edition),
             append_comment(format!("listen = {}", format_toml_list(&self.listen)), comments.listen),
             append_comment(format!("state = {}", format_toml_string(self.state)), comments.state),
             append_comment("nsid = \"ns1\"", comments.nsid),
@@ -179,10 +173,6 @@ impl InitConfig {
                 text += &format!("{}\n", append_comment(format!("backup = \"{backup}\""), comments.backup));
             }
 
-            if service.has_stream_check() {
-                let detect_within = format_duration_key("detect_within", STREAM_DETECT_WITHIN);
-                text += &format!("{}\n", append_comment(detect_within, comments.detect_within));
-            }
             if self.has_partial_ipv6() {
                 text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
             }
@@ -252,21 +242,12 @@ impl InitService {
     fn check_key(&self) -> &str {
         if self.name == "@" { "apex" } else { &self.name }
     }
-
-    /// An HLS or FLV check keeps the default timing, because its probes are slower and cost the node more.
-    fn has_stream_check(&self) -> bool {
-        matches!(self.kind, "hls" | "flv")
-    }
 }
 
 fn append_comment(line: impl AsRef<str>, comment: &str) -> String {
     let line = line.as_ref();
     let padding = COMMENT_COLUMN.saturating_sub(line.trim_start().chars().count()).max(2);
     format!("{line}{:padding$}# {comment}", "")
-}
-
-fn format_duration_key(key: &str, duration: Duration) -> String {
-    format!("{key} = {}", format_toml_string(format_duration(duration)))
 }
 
 /// Formats a TOML string. JSON escapes are also valid in TOML.

@@ -36,7 +36,6 @@ use crate::validate::{
 };
 use crate::zone_config::{self, ServicePolicy, ZoneConfig};
 use crate::zonefile::encoding;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
 use steerdns_core::topology::cluster::ClusterId;
@@ -49,7 +48,7 @@ pub(crate) const TOML_BYTES_MAX: usize = 16 << 20;
 pub type ParseZoneFn<'z> =
     dyn Fn(&Arc<SourceFile>, &Name, &mut Vec<Diagnostic>) -> (Vec<Record>, Vec<SourceSpan>) + 'z;
 
-pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, Edition, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
+pub type ParseClustersFn<'c> = dyn Fn(&Arc<SourceFile>, &mut Vec<Diagnostic>) -> ClustersConfig + 'c;
 
 /// The working copy to read from if `[git]` specifies a repository.
 #[derive(Clone, Copy)]
@@ -133,7 +132,7 @@ pub fn read_server_files(config_path: &Path, fs: FileSystem<'_>) -> (Option<Serv
     };
     let Some(source) = reader.read_server_toml(config_path) else { return (None, reader.diagnostics) };
     let server = server::parse_server_config(&source, &mut reader.diagnostics);
-    reader.read_referenced_files(&server, &clusters::missing_clusters_config(server.edition), &[]);
+    reader.read_referenced_files(&server, &clusters::missing_clusters_config(), &[]);
     (Some(server), reader.diagnostics)
 }
 
@@ -207,13 +206,12 @@ impl ConfigReader<'_> {
         let clusters = match self.read_optional_toml(&directory, &names, CLUSTERS_FILE) {
             OptionalFile::Read(source) => {
                 self.toml_sources.push((None, Arc::clone(&source)));
-                (self.parse_clusters)(&source, server.edition, &mut self.diagnostics)
+                (self.parse_clusters)(&source, &mut self.diagnostics)
             }
-            OptionalFile::Missing => clusters::missing_clusters_config(server.edition),
-            OptionalFile::Unreadable => ClustersConfig {
-                parse_status: ParseStatus::Partial,
-                ..clusters::missing_clusters_config(server.edition)
-            },
+            OptionalFile::Missing => clusters::missing_clusters_config(),
+            OptionalFile::Unreadable => {
+                ClustersConfig { parse_status: ParseStatus::Partial, ..clusters::missing_clusters_config() }
+            }
         };
 
         server.check_secrets =
@@ -221,7 +219,7 @@ impl ConfigReader<'_> {
         let inventories = clusters.clusters.iter().filter_map(|cluster| cluster.discovery.as_ref());
         server.check_secrets.extend(inventories.filter_map(|inventory| inventory.token_file.clone()));
 
-        let zones = self.read_zones(&directory, &names, server.edition);
+        let zones = self.read_zones(&directory, &names);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
     }
@@ -241,12 +239,7 @@ impl ConfigReader<'_> {
         }
     }
 
-    fn read_zones(
-        &mut self,
-        directory: &SpannedValue<PathBuf>,
-        names: &BTreeSet<String>,
-        edition: Edition,
-    ) -> Vec<RawZone> {
+    fn read_zones(&mut self, directory: &SpannedValue<PathBuf>, names: &BTreeSet<String>) -> Vec<RawZone> {
         let mut zones: BTreeMap<Name, (String, RawZone)> = BTreeMap::new();
         let mut zone_files = Vec::new();
         let stems = names.iter().filter_map(|name| Some((name, name.strip_suffix(".zone")?)));
@@ -295,7 +288,7 @@ impl ConfigReader<'_> {
             let steering = match self.read_optional_toml(directory, names, &format!("{stem}.toml")) {
                 OptionalFile::Read(source) => {
                     self.toml_sources.push((Some(origin.clone()), Arc::clone(&source)));
-                    zone_config::parse_zone_config(&source, &origin, edition, &mut self.diagnostics)
+                    zone_config::parse_zone_config(&source, &origin, &mut self.diagnostics)
                 }
                 OptionalFile::Missing => ZoneConfig::default(),
                 OptionalFile::Unreadable => {
@@ -678,7 +671,7 @@ mod tests {
         };
         let diagnostics = &mut Vec::new();
         server::parse_server_config(&source(&schema::SERVER), diagnostics);
-        clusters::parse_clusters_config(&source(&schema::CLUSTERS), Edition::LATEST, diagnostics);
+        clusters::parse_clusters_config(&source(&schema::CLUSTERS), diagnostics);
         // A dynamic zone has no services.
         let (dynamic, others): (Vec<_>, Vec<_>) =
             example_lines(schema::ZONE.root, None).into_iter().partition(|line| line.starts_with("dynamic"));
@@ -686,7 +679,6 @@ mod tests {
             zone_config::parse_zone_config(
                 &Arc::new(SourceFile { path: schema::ZONE.name.into(), text }),
                 &origin,
-                Edition::LATEST,
                 diagnostics,
             );
         }

@@ -55,7 +55,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "interval",
         Duration("100ms", "1h"),
         "1s",
-        "Time between regular probes. Edition 2 [shortens the default](health.md#default-timing) to meet the \
+        "Time between regular probes. The [default is shortened](health.md#default-timing) to meet the \
          TTL, to `500ms` for a TTL of 5 seconds. If the health check sets `publish`, the default is `10s`.",
     )
     .for_kinds(PROBE_KINDS),
@@ -66,7 +66,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "Time that a probe may take, including the time to connect, which adapts to each address. It starts again \
          when a [playback probe](media-servers.md#playback-checks) requests its stream. Increase this if busy or \
          distant nodes are marked down. If the health check sets `publish`, the default \
-         is `3.5s`. Edition 2 shortens the default of other checks to `2.2s` if the TTL requires it.",
+         is `3.5s`. The default of other checks is shortened to `2.2s` if the TTL requires it.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(
@@ -82,7 +82,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         Integer(1, 100),
         "5",
         "Number of consecutive successful probes before a node is marked up. If the health check sets \
-         `publish`, the default is 2. If edition 2 shortens `interval`, this default increases in proportion.",
+         `publish`, the default is 2. If the default `interval` is shortened, this default increases in proportion.",
     )
     .for_kinds(PROBE_KINDS),
     optional_key(

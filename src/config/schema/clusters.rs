@@ -109,11 +109,10 @@ pub(crate) static CLUSTER: TableSchema = TableSchema::new(&[
     optional_key(
         "ramp",
         Duration("0s", "1h"),
-        "0s",
+        "30s",
         "Length of the slow-start period, during which traffic gradually returns to recovered nodes. \
          Increase this if cold caches cause a recovered cluster to fail again.",
-    )
-    .in_edition_2("30s"),
+    ),
     optional_key(
         "failback",
         Enum(&["auto", "manual"]),

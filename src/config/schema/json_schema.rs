@@ -7,7 +7,6 @@ use serde_json::{Map, Value, json};
 
 use super::file::{FILES, FileSchema};
 use super::key::{KeyPresence, KeySchema, TableSchema, ValueType};
-use steerdns_core::base::edition::Edition;
 
 const DURATION_PATTERN: &str = "^([0-9]+([.][0-9]+)?(d|h|ms|m|s))+$";
 
@@ -77,14 +76,7 @@ fn property_json_schema(entries: &[&KeySchema]) -> Value {
         let kinds = if entries.len() > 1 { format!("{}: ", key.kinds.join(", ")) } else { String::new() };
         format!("{kinds}{} ({})", replace_links_with_paths(key.description), key.value_type.describe())
     });
-    let mut descriptions: Vec<String> = descriptions.collect();
-    if let [key] = entries
-        && let Some(latest) = key.default_in(Edition::LATEST)
-        && key.default_in(Edition::V1) != Some(latest)
-    {
-        descriptions.push(format!("In edition {}, the default is `{latest}`.", Edition::LATEST));
-    }
-    schema["description"] = json!(descriptions.join("\n\n"));
+    schema["description"] = json!(descriptions.collect::<Vec<_>>().join("\n\n"));
     schema
 }
 
@@ -94,9 +86,9 @@ fn key_json_schema(key: &KeySchema, entries: &[&KeySchema]) -> Value {
     let is_unique = entries.len() == 1
         || entries.iter().filter(|other| value_json_schema(&other.value_type) == schema).count() == 1;
 
-    // Programs rely on `default` for files without `edition`. Every default is valid both as TOML and as JSON.
+    // Every default is valid both as TOML and as JSON.
     if is_unique
-        && let Some(default) = key.default_in(Edition::V1)
+        && let Some(default) = key.default_text()
         && let Ok(default) = serde_json::from_str::<Value>(&key.value_type.format_toml_value(default))
     {
         schema["default"] = default;

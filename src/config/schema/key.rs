@@ -1,8 +1,6 @@
 //! The types that define the schema. Parsers, the JSON Schema and docs/configuration.md all take a key's range,
 //! default and example from here.
 
-use steerdns_core::base::edition::Edition;
-
 /// The keys allowed in a TOML table.
 #[derive(Debug)]
 pub struct TableSchema {
@@ -35,10 +33,8 @@ pub struct KeySchema {
     pub name: &'static str,
     /// The type and range of the value.
     pub value_type: ValueType,
-    /// Whether the key is required, and its default in edition 1.
+    /// Whether the key is required, and its default.
     pub presence: KeyPresence,
-    /// The default in edition 2, if it differs.
-    edition_2_default: Option<&'static str>,
     /// What the key does, and when to change it.
     pub description: &'static str,
     /// The values of `kind` for which the key is allowed; empty means all.
@@ -225,7 +221,6 @@ pub(super) const fn optional_key(
         name,
         value_type,
         presence,
-        edition_2_default: None,
         description,
         kinds: &[],
         example: None,
@@ -262,17 +257,12 @@ impl KeySchema {
         KeySchema { fleet_comparison, ..self }
     }
 
-    pub(super) const fn in_edition_2(self, default: &'static str) -> KeySchema {
-        KeySchema { edition_2_default: Some(default), ..self }
-    }
-
-    /// Returns the default in source form, if the key has one in `edition`.
-    pub(crate) fn default_in(&self, edition: Edition) -> Option<&'static str> {
-        let original = match self.presence {
+    /// Returns the default in source form, if the key has one.
+    pub(crate) fn default_text(&self) -> Option<&'static str> {
+        match self.presence {
             KeyPresence::HasDefault(default) => Some(default),
             KeyPresence::Required | KeyPresence::RequiredUnless(_) | KeyPresence::Optional => None,
-        };
-        if edition >= Edition::V2 { self.edition_2_default.or(original) } else { original }
+        }
     }
 
     /// Replaces the example that is derived from the key's type. `example` is in TOML syntax.
@@ -321,9 +311,7 @@ mod tests {
 
     fn assert_valid_defaults(table: &'static TableSchema) {
         for key in table.keys {
-            for default in
-                [Edition::V1, Edition::V2].into_iter().filter_map(|edition| key.default_in(edition))
-            {
+            if let Some(default) = key.default_text() {
                 assert!(is_valid_default(&key.value_type, default), "{}: {default}", key.name);
             }
             assert_valid_nested_schema(&key.value_type);

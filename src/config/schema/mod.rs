@@ -7,8 +7,6 @@
 //! ```text
 //! optional_key("idle", Duration("1s", "1h"), "10s", "What it does. When to increase or decrease it.")
 //! ```
-//!
-//! The defaults of a released edition never change, and editions 1 and 2 are both released.
 
 mod alerts;
 pub(crate) mod check_kind;
@@ -35,3 +33,4 @@ pub use key::{KeyPresence, KeySchema, TableSchema, ValueType};
 pub use markdown::{render_file_reference, render_reference};
 pub(crate) use policies::POLICY;
 pub(crate) use secret::{is_root_key, is_secret_key, is_secret_path};
+pub(crate) use zone::{DEFAULT_TTL, DEFAULT_TTL_SECS};

@@ -49,12 +49,11 @@ pub(crate) static POLICY: TableSchema = TableSchema::new(&[
     optional_key(
         "distance",
         Enum(&enum_keywords(&DistanceModel::ALL)),
-        "great-circle",
+        "backbone",
         "How to measure the distance from a client to a cluster. `backbone` follows the Internet's main \
          cables and hubs, and `great-circle` is the shortest line on the globe. See \
          [Distance](routing.md#distance).",
-    )
-    .in_edition_2("backbone"),
+    ),
     optional_key(
         "rtt",
         Text("path", "../geoip/rtt.csv"),

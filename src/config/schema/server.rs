@@ -8,7 +8,6 @@ use super::{alerts, eviction};
 use crate::server::RemovalPolicy;
 use crate::server::https::ClientHeader;
 use steerdns_core::authority::content_steering::PathwayMode;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::tsig::TsigAlgorithm;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 
@@ -21,10 +20,9 @@ pub(super) const TSIG_KEY_NAME: ValueType = Text("TSIG key name", "standby.examp
 pub(super) static ROOT: TableSchema = TableSchema::new(&[
     optional_key(
         "edition",
-        Integer(1, Edition::LATEST.number() as i64),
+        Integer(1, 2),
         "",
-        "Set of defaults for all configuration files. Use `2`. Without this key, the defaults of edition 1 \
-         apply. See [Editions](upgrades.md#editions).",
+        "Has no effect. Existing files and backups may contain this key.",
     )
     .with_example("2"),
     required_key("listen", NonEmptyList(&SOCKET), "Addresses to listen on for DNS queries over UDP and TCP.")
@@ -417,12 +415,11 @@ static GEOIP: TableSchema = TableSchema::new(&[
     optional_key(
         "builtin",
         Enum(&enum_keywords(&BuiltinTable::ALL)),
-        "countries",
+        "regions",
         "Built-in geolocation table to use. The `regions` table distinguishes regions within \
          a country and supplies any data that your GeoIP databases lack. The `countries` table has one \
          location per country, and is used only for an address family that no GeoIP database locates.",
-    )
-    .in_edition_2("regions"),
+    ),
     optional_key(
         "databases",
         List(&Text("path", "geoip/City.mmdb")),
@@ -647,12 +644,11 @@ static RELOAD: TableSchema = TableSchema::new(&[
     optional_key(
         "losses",
         Enum(&enum_keywords(&RemovalPolicy::ALL)),
-        "tell",
+        "hold",
         "How to handle a reload that removes many services, clusters or addresses. `tell` applies the \
          change and raises an alert. `hold` postpones the change until you run `steerdns reload \
          --accept-losses`.",
-    )
-    .in_edition_2("hold"),
+    ),
 ]);
 
 static GIT: TableSchema = TableSchema::new(&[

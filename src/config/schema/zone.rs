@@ -140,7 +140,7 @@ static NAME_PATTERN: TableSchema = TableSchema::new(&[
         TTL,
         "",
         "TTL of steered answers for names that match this entry. Defaults to the `ttl` in \
-         `[dynamic.service]`.",
+         `[dynamic.service]` if that is set, and otherwise to what this entry's health checks need.",
     ),
     optional_key(
         "detect_within",
@@ -158,7 +158,11 @@ static NAME_PATTERN: TableSchema = TableSchema::new(&[
     ),
 ]);
 
-const ANSWERS_DESCRIPTION: &str = "Maximum number of addresses in an answer. In edition 2, if this key is not \
+pub(crate) const DEFAULT_TTL: &str = "5s";
+/// [`DEFAULT_TTL`] as a number.
+pub(crate) const DEFAULT_TTL_SECS: u32 = 5;
+
+const ANSWERS_DESCRIPTION: &str = "Maximum number of addresses in an answer. If this key is not \
     set, a cluster whose nodes have unequal weights returns one address. See \
     [Node weights](routing.md#node-weights-and-round-robin).";
 
@@ -179,11 +183,10 @@ static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[
     optional_key(
         "ttl",
         TTL,
-        "20s",
+        DEFAULT_TTL,
         "TTL of steered answers. This value overrides the TTL sent in dynamic updates. Health checks must \
-         be able to detect a failure within this time.",
-    )
-    .in_edition_2("5s"),
+         be able to detect a failure within this time. The default [grows](health.md#default-timing) to what they need.",
+    ),
     optional_key(
         "detect_within",
         TTL,
@@ -312,12 +315,11 @@ static SERVICE: TableSchema = TableSchema {
         optional_key(
             "ttl",
             TTL,
-            "20s",
+            DEFAULT_TTL,
             "TTL of the service's answers, in whole seconds. Health checks must be able to detect a \
-             failure within this time. Decrease this for faster failover, or increase it to reduce the \
-             number of queries.",
-        )
-        .in_edition_2("5s"),
+             failure within this time, and the default [grows](health.md#default-timing) to what they need. Decrease this \
+             for faster failover, or increase it to reduce the number of queries.",
+        ),
         optional_key(
             "detect_within",
             TTL,
@@ -439,7 +441,7 @@ static EXPOSE: TableSchema = TableSchema::new(&[
         "Health check that determines which nodes are returned for a cluster's hostname. If no service \
          runs this health check on a cluster, the cluster's own `check` is used instead.",
     ),
-    optional_key("ttl", TTL, "20s", "TTL of the records for cluster and node hostnames.").in_edition_2("5s"),
+    optional_key("ttl", TTL, DEFAULT_TTL, "TTL of the records for cluster and node hostnames."),
 ]);
 
 const BINDING: ValueType = ValueType::Table(&HTTPS);

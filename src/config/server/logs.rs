@@ -9,7 +9,6 @@ use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::document::{TableReader, parse_document};
 use crate::schema;
 use crate::text::values::parse_peer_address;
-use steerdns_core::base::edition::Edition;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LogConfig {
@@ -23,10 +22,7 @@ pub struct LogConfig {
 impl Default for LogConfig {
     fn default() -> LogConfig {
         let empty = Arc::new(SourceFile { path: schema::SERVER.name.into(), text: String::new() });
-        parse_document(&empty, &schema::SERVER, Edition::LATEST, &mut Vec::new(), |mut root| {
-            parse_log(&mut root)
-        })
-        .0
+        parse_document(&empty, &schema::SERVER, &mut Vec::new(), |mut root| parse_log(&mut root)).0
     }
 }
 

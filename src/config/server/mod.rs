@@ -38,7 +38,6 @@ use crate::document::{
 use crate::schema;
 use crate::text::networks::take_prefix_list;
 use crate::text::values::{parse_listen_address, parse_peer_address, take_resolvers};
-use steerdns_core::base::edition::Edition;
 use steerdns_core::health::isolation_detector::{IsolationConfig, MAX_CANARIES};
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location::Prefix;
@@ -51,8 +50,6 @@ const BUFFER_BYTES_MIN: u16 = 1232;
 /// The validated settings of steerdns.toml. [`schema`] defines the range, default and description of each.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// The defaults of this file and of all files in the zone directory.
-    pub edition: Edition,
     /// The UDP and TCP listen addresses; at least one, without duplicates.
     pub listen: Vec<SocketAddr>,
     /// The directory of the zone files. With `[git]` it is within the repository.
@@ -216,8 +213,7 @@ impl RemovalPolicy {
 /// The `[geoip]` settings.
 #[derive(Clone, Debug, Default)]
 pub struct GeoipConfig {
-    /// The built-in table; `None` if neither the key nor the edition chooses one, which selects the country table.
-    pub builtin: Option<BuiltinTable>,
+    pub builtin: BuiltinTable,
     /// GeoIP databases, in order of precedence.
     pub databases: Vec<SpannedValue<PathBuf>>,
     /// Geofeeds (RFC 8805), which override the databases.
@@ -226,17 +222,10 @@ pub struct GeoipConfig {
     pub span: Option<SourceSpan>,
 }
 
-impl GeoipConfig {
-    pub fn builtin_table(&self) -> BuiltinTable {
-        self.builtin.unwrap_or_default()
-    }
-}
-
 /// Parses steerdns.toml. Invalid values are reported and replaced by their defaults.
 pub fn parse_server_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ServerConfig {
-    let (server, parse_status) = parse_document(source, &schema::SERVER, Edition::V1, diagnostics, |table| {
-        parse_root_table(source, table)
-    });
+    let (server, parse_status) =
+        parse_document(source, &schema::SERVER, diagnostics, |table| parse_root_table(source, table));
     match extract_state_dir(source).filter(|_| parse_status == ParseStatus::Partial) {
         Some(state) => ServerConfig { state, ..server },
         None => server,
@@ -254,7 +243,7 @@ pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
         let single_line =
             Arc::new(SourceFile { path: Arc::clone(&source.path), text: line.trim().to_owned() });
         let path = |mut table: TableReader<'_>| table.take("state")?.parse_path();
-        Some(parse_document(&single_line, &schema::SERVER, Edition::V1, &mut Vec::new(), path).0?.value)
+        Some(parse_document(&single_line, &schema::SERVER, &mut Vec::new(), path).0?.value)
     })
 }
 
@@ -262,8 +251,9 @@ pub fn extract_state_dir(source: &SourceFile) -> Option<PathBuf> {
 /// `[git]`, `zones` is relative to the repository root.
 fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> ServerConfig {
     let diagnostics = table.diagnostics();
-    let edition = table.take("edition").map_or(Edition::V1, |value| parse_edition(&value));
-    table.set_edition(edition);
+    if let Some(value) = table.take("edition") {
+        warn_about_edition_1(&value);
+    }
 
     let resolve_local = |text: &str| resolve_relative_path(&source.path, text);
     let listen =
@@ -293,7 +283,6 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
     let proxy_allow = parse_proxy_protocol(table.take_section("proxy_protocol"), udp.engine);
 
     let server = ServerConfig {
-        edition,
         zones,
         state: state.value,
         nsid: table.take("nsid").and_then(|value| parse_nsid(&value)),
@@ -331,18 +320,16 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
     server
 }
 
-/// Returns the latest edition after an error, because older defaults would cause misleading further errors.
-fn parse_edition(value: &ConfigValue<'_>) -> Edition {
-    let number = value.as_integer().or_else(|| value.parse_integer());
-    let Some(number) = number else { return Edition::LATEST };
-    Edition::from_number(number).unwrap_or_else(|| {
-        let latest = Edition::LATEST;
-        let message = format!("unknown edition `{number}`: the latest edition in this release is {latest}");
-        let hint =
-            format!("set `edition = {latest}`, or upgrade steerdns if the file is for a later release");
-        value.report(Diagnostic::error(value.span.clone(), message).with_hint(hint));
-        latest
-    })
+/// The key has no effect, but must not be an error, because backups and last-good.tar contain it.
+fn warn_about_edition_1(value: &ConfigValue<'_>) {
+    if value.parse_integer::<u8>() == Some(1) {
+        let message = "`edition = 1` has no effect, so the current defaults apply";
+        value.report(Diagnostic::warning(value.span.clone(), message).with_hint(
+            "remove this line; to keep a former default, set `ttl = \"20s\"`, `answers = 8` or `distance = \
+             \"great-circle\"` on a service, `ramp = \"0s\"` on a cluster, `builtin = \"countries\"` in `[geoip]`, or \
+             `losses = \"tell\"` in `[reload]`",
+        ));
+    }
 }
 
 /// Reports a state directory that contains steerdns.toml or the zones: only the server can read it, and a
@@ -447,8 +434,7 @@ fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBu
     };
     let databases = paths("databases");
     let geofeeds = paths("geofeeds");
-    let is_chosen = table.peek("builtin").is_some() || table.edition() >= Edition::V2;
-    let builtin = is_chosen.then_some(table.take_enum("builtin", &BuiltinTable::ALL));
+    let builtin = table.take_enum("builtin", &BuiltinTable::ALL);
     let span = Some(table.span().clone());
     table.finish();
     GeoipConfig { builtin, databases, geofeeds, span }
@@ -541,7 +527,7 @@ mod tests {
             ReloadConfig {
                 watch: false,
                 debounce: Duration::from_secs(2),
-                removal_policy: RemovalPolicy::Alert
+                removal_policy: RemovalPolicy::Hold
             }
         );
     }

@@ -86,16 +86,21 @@ pub(crate) fn parse_name_in_zone(
     Some(owner)
 }
 
-/// Takes `ttl`, which must be a whole number of seconds. The default gets `span` as its location.
-pub(crate) fn take_ttl(table: &mut TableReader<'_>, span: &SourceSpan) -> SpannedValue<u32> {
-    let raw = table.peek("ttl");
-    let mut ttl = table.take_duration("ttl");
-    if let Some(value) = raw.as_ref()
-        && ttl.subsec_millis() != 0
-    {
+/// Takes `ttl`, which must be a whole number of seconds. Returns `None` if the key is absent or invalid.
+pub(crate) fn take_explicit_ttl(table: &mut TableReader<'_>) -> Option<SpannedValue<u32>> {
+    let value = table.take("ttl")?;
+    let ttl = value.parse_duration()?;
+    if ttl.subsec_millis() != 0 {
         table.report(value.invalid_value_error("a whole number of seconds"));
-        ttl = table.default_value("ttl", duration::parse_duration);
+        return None;
     }
-    let span = raw.map_or_else(|| span.clone(), |value| value.span);
-    SpannedValue { value: ttl.as_secs().try_into().unwrap_or(u32::MAX), span }
+    Some(value.with_span(ttl.as_secs().try_into().ok()?))
+}
+
+/// Like [`take_explicit_ttl`], but returns the default instead of `None`, with `span` as its location.
+pub(crate) fn take_ttl(table: &mut TableReader<'_>, span: &SourceSpan) -> SpannedValue<u32> {
+    take_explicit_ttl(table).unwrap_or_else(|| {
+        let ttl = table.default_value("ttl", duration::parse_duration);
+        SpannedValue { value: ttl.as_secs().try_into().unwrap_or(u32::MAX), span: span.clone() }
+    })
 }

@@ -1,4 +1,5 @@
-//! Derives the timing keys that a health check omits from the TTLs of the services that use it (edition 2).
+//! Derives the TTL that a service omits from its health checks, and then the timing keys that a health check omits from
+//! the TTLs of the services that use it.
 //!
 //! - Keys that the check sets always apply. The omitted keys adapt to them, down to an `interval` of 200 ms.
 //! - In a fleet, a TTL of 6 to 8 seconds gets faster timing to allow for voting, at most that of a 5-second TTL.
@@ -10,17 +11,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::detection_hint::{INTERVAL_MIN, STEP, meets_limit};
+use super::detection_hint::{INTERVAL_MIN, STEP, meets_limit, round_up_to_seconds};
 use super::detection_time::gossip_delay;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
 use crate::clusters::checks::ExplicitTiming;
-use crate::zone_config::RawService;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::health::check::{CheckKind, HealthCheck};
-use steerdns_core::health::detection_bound::{SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
+use steerdns_core::health::detection_bound::{DetectionBound, SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
 use steerdns_core::topology::cluster::Inventory;
+
+/// The longest derived TTL. A slower check is an error, so that a typo in `interval` cannot silently give a long TTL.
+const DERIVED_TTL_MAX: Duration = Duration::from_secs(20);
 
 /// The detection times, on one nameserver, that the services of a health check require.
 #[derive(Clone, Copy)]
@@ -32,15 +34,48 @@ struct DetectionLimits {
 }
 
 impl DetectionLimits {
-    fn new(service: &RawService, gossip_delay: Duration) -> DetectionLimits {
-        let ttl = Duration::from_secs(service.ttl_secs.value.into());
+    fn new(service: &ResolvedService<'_>, gossip_delay: Duration) -> DetectionLimits {
+        let ttl = service.ttl();
         let required =
-            service.detect_within.as_ref().map_or(ttl, |limit| limit.value.saturating_sub(gossip_delay));
+            service.raw.detect_within.as_ref().map_or(ttl, |limit| limit.value.saturating_sub(gossip_delay));
         DetectionLimits { goal: ttl.saturating_sub(gossip_delay).min(required), required }
     }
 
     fn strictest(self, other: DetectionLimits) -> DetectionLimits {
         DetectionLimits { goal: self.goal.min(other.goal), required: self.required.min(other.required) }
+    }
+}
+
+/// Raises the TTL of each service that sets neither `ttl` nor `detect_within` to the time that its slowest check needs,
+/// unless derived timing makes that check fast enough.
+///
+/// The result does not depend on `[fleet]`, which the steerdns.toml of a CI job may lack.
+pub(super) fn derive_ttls(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    checks: &[Arc<HealthCheck>],
+    policies: &PolicyTable<'_>,
+    services: &mut [ResolvedService<'_>],
+) {
+    for service in services {
+        if service.raw.ttl_secs.is_some() || service.raw.detect_within.is_some() {
+            continue;
+        }
+
+        let default_ttl = service.ttl();
+        let limits = DetectionLimits { goal: default_ttl, required: default_ttl };
+        for id in service.probing_checks(inventory, checks, policies) {
+            let check = &checks[usize::from(id.0)];
+            let explicit = config.clusters.checks[usize::from(id.0)].explicit_timing;
+            if meets_limit(&fit_timing(check, explicit, limits), default_ttl) {
+                continue;
+            }
+
+            let needed = round_up_to_seconds(DetectionBound::worst_case(check).total());
+            if needed <= DERIVED_TTL_MAX {
+                service.ttl_secs = service.ttl_secs.max(needed.as_secs() as u32);
+            }
+        }
     }
 }
 
@@ -53,22 +88,17 @@ pub(super) fn derive_check_timing(
     policies: &PolicyTable<'_>,
     services: &[ResolvedService<'_>],
 ) {
-    if config.server.edition < Edition::V2 {
-        return;
-    }
     let mut limits_by_check: BTreeMap<usize, DetectionLimits> = BTreeMap::new();
     for service in services.iter().filter(|service| !service.raw.is_exposed) {
-        let limits = DetectionLimits::new(service.raw, gossip_delay(config));
+        let limits = DetectionLimits::new(service, gossip_delay(config));
         for id in service.probing_checks(inventory, checks, policies) {
             let entry = limits_by_check.entry(usize::from(id.0)).or_insert(limits);
             *entry = entry.strictest(limits);
         }
     }
     for (index, limits) in limits_by_check {
-        if checks[index].kind.properties().is_quick {
-            let explicit = config.clusters.checks[index].explicit_timing;
-            checks[index] = Arc::new(fit_timing(&checks[index], explicit, limits));
-        }
+        let explicit = config.clusters.checks[index].explicit_timing;
+        checks[index] = Arc::new(fit_timing(&checks[index], explicit, limits));
     }
 }
 
@@ -77,9 +107,6 @@ pub(super) fn derive_check_timing(
 pub fn with_default_timing(check: &HealthCheck, ttl: Duration) -> HealthCheck {
     let HealthCheck { interval, timeout, fall, rise, .. } = HealthCheck::new("", CheckKind::Tcp, 0);
     let check = HealthCheck { interval, timeout, fall, rise, ..check.clone() };
-    if !check.kind.properties().is_quick {
-        return check;
-    }
 
     let explicit = ExplicitTiming { has_interval: false, has_timeout: false, has_rise: false };
     fit_timing(&check, explicit, DetectionLimits { goal: ttl, required: ttl })
@@ -89,6 +116,10 @@ pub fn with_default_timing(check: &HealthCheck, ttl: Duration) -> HealthCheck {
 /// unless that is required and sufficient. The timeout never goes below [`SHORT_TTL_TIMEOUT`], because a
 /// shorter one removes distant and busy nodes.
 fn fit_timing(check: &HealthCheck, explicit: ExplicitTiming, limits: DetectionLimits) -> HealthCheck {
+    if !check.kind.properties().is_quick {
+        return check.clone();
+    }
+
     let with_timing = |interval: Duration, timeout: Duration| {
         let interval = if explicit.has_interval { check.interval } else { interval };
         // A node must pass its probes for as long as with the default interval before it returns.

@@ -25,7 +25,11 @@ pub(super) fn suggest_check_settings(check: &HealthCheck, limit: Duration) -> Op
 
 /// Formats `duration`, rounded up to whole seconds.
 pub(super) fn format_whole_seconds(duration: Duration) -> String {
-    format_duration(Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0)))
+    format_duration(round_up_to_seconds(duration))
+}
+
+pub(super) fn round_up_to_seconds(duration: Duration) -> Duration {
+    Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0))
 }
 
 /// Suggests lowering one of `timeout`, `interval` and `fall`. Returns `None` if no single change meets
@@ -53,7 +57,7 @@ fn suggest_one_key(check: &HealthCheck, limit: Duration) -> Option<String> {
 }
 
 /// Suggests a short interval, with the longest timeout that meets `limit`. For a TTL of 5 s, these are the
-/// settings that edition 2 derives. Returns `None` if no values work, or if the probes are too costly to run
+/// derived settings. Returns `None` if no values work, or if the probes are too costly to run
 /// that often.
 fn suggest_several_keys(check: &HealthCheck, limit: Duration) -> Option<String> {
     if !check.kind.properties().is_quick {

@@ -51,17 +51,16 @@ pub(super) fn gossip_delay(config: &ParsedConfig) -> Duration {
 
 /// Warns about a long TTL, because caches may send clients to a failed node for that long.
 fn lint_long_ttl(service: &ResolvedService<'_>) -> Option<Diagnostic> {
-    let ttl_secs = &service.raw.ttl_secs;
-    let ttl = Duration::from_secs(ttl_secs.value.into());
+    let ttl = service.ttl();
     let message = format!(
         "clients of service {} may be sent to a failed node for up to {}",
         format_service_name(service.raw),
         format_duration(ttl)
     );
-    let diagnostic = Diagnostic::warning(ttl_secs.span.clone(), message);
+    let diagnostic = Diagnostic::warning(service.raw.ttl_span(), message);
     (ttl > TTL_MAX).then(|| {
         diagnostic.with_hint(
-            "resolvers cache answers for the duration of `ttl`; 20s is typical, and values above 5m are \
+            "resolvers cache answers for the duration of `ttl`; 5s is the default, and values above 5m are \
              suitable only for records that never change",
         )
     })
@@ -78,8 +77,7 @@ fn check_detection_bound(
     check: &HealthCheck,
     gossip_delay: Duration,
 ) -> Option<Diagnostic> {
-    let ttl_secs = &service.raw.ttl_secs;
-    let ttl = Duration::from_secs(ttl_secs.value.into());
+    let ttl = service.ttl();
     let detect_within = service.raw.detect_within.as_ref();
     let worst_case = DetectionBound::worst_case(check);
     let total = worst_case.total() + gossip_delay;
@@ -120,14 +118,14 @@ fn check_detection_bound(
                 format_service_name(service.raw),
                 format_duration(ttl)
             );
-            Diagnostic::note(ttl_secs.span.clone(), message)
+            Diagnostic::note(service.raw.ttl_span(), message)
                 .with_hint(format!("optionally, set `ttl = \"{}\"`", format_whole_seconds(total)))
         }
         None => {
             let settings =
                 suggest_check_settings(check, ttl).map(|settings| settings + ", ").unwrap_or_default();
             let message = format!("{summary}, which exceeds the TTL of {}", format_duration(ttl));
-            Diagnostic::error(ttl_secs.span.clone(), message).with_hint(format!(
+            Diagnostic::error(service.raw.ttl_span(), message).with_hint(format!(
                 "{settings}raise `ttl` to at least \"{enough}\", or accept the delay with `detect_within = \
                  \"{enough}\"`"
             ))

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::parsed_config::ReferencedFiles;
 use crate::diagnostic::SourceFile;
@@ -10,18 +11,18 @@ use crate::document::canonical::{list_settings, quote_if_needed};
 use crate::schema;
 use crate::text::duration::format_duration;
 use steerdns_core::authority::plan::effective_settings::{EffectiveSettings, Setting, SettingsSection};
-use steerdns_core::authority::plan::input::PlanInput;
-use steerdns_core::base::edition::Edition;
+use steerdns_core::authority::plan::input::{PlanInput, ServiceInput, ZoneInput};
 use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::check::{CheckKind, HealthCheck, SrtRejectPolicy};
+use steerdns_core::steering::service::Service;
 use steerdns_core::topology::geo::site_country::likely_country;
 
 /// Also stores the digests that the members of a fleet compare in `parts`, which must not have the checks and clusters
 /// of dynamic zones yet.
 pub(super) fn collect_settings(files: &ReferencedFiles, parts: &mut PlanInput) -> EffectiveSettings {
     let sources = files.toml_sources.iter().map(|(origin, source)| (origin.as_ref(), &**source));
-    let mut settings = unvalidated_settings(sources, parts.settings.edition, &files.table_summaries);
+    let mut settings = unvalidated_settings(sources, &files.table_summaries);
     add_derived_defaults(&mut settings, parts);
 
     parts.settings.settings_digest = settings.digest();
@@ -45,13 +46,12 @@ pub(crate) fn summarize_table(text: &str) -> String {
 /// is clusters.toml.
 pub fn unvalidated_settings<'s>(
     sources: impl IntoIterator<Item = (Option<&'s Name>, &'s SourceFile)>,
-    edition: Edition,
     table_summaries: &HashMap<PathBuf, String>,
 ) -> EffectiveSettings {
     let mut settings = EffectiveSettings::default();
     for (origin, source) in sources {
         let schema = if origin.is_some() { &schema::ZONE } else { &schema::CLUSTERS };
-        for (path, setting) in list_settings(source, schema, edition, table_summaries) {
+        for (path, setting) in list_settings(source, schema, table_summaries) {
             let path: Vec<&str> = path.iter().map(String::as_str).collect();
             let (section, name, keys) = find_object(&path, origin);
 
@@ -61,11 +61,6 @@ pub fn unvalidated_settings<'s>(
                 object.insert(key.join("."), setting);
             }
         }
-    }
-
-    // The edition's default for an inline policy does not apply to a service with a named one.
-    for object in settings.0.values_mut().filter(|object| object.contains_key("policy")) {
-        object.remove("distance");
     }
     settings
 }
@@ -121,6 +116,10 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
         }
     }
 
+    for zone in &parts.zones {
+        add_derived_ttls(settings, zone);
+    }
+
     for service in parts.services().filter(|service| service.answers.follows_weights) {
         let clusters = &parts.policies[usize::from(service.policy.0)].clusters;
         if clusters.iter().any(|id| parts.inventory.cluster(*id).has_unequal_weights())
@@ -131,6 +130,32 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
                 "answers".into(),
                 Setting { default, ..Setting::new("1 for unequal weights".into()) },
             );
+        }
+    }
+}
+
+/// Lists a derived TTL as if the file had set it.
+fn add_derived_ttls(settings: &mut EffectiveSettings, zone: &ZoneInput) {
+    let format_ttl = |service: &Service| format_duration(Duration::from_secs(service.ttl_secs.into()));
+    let dynamic_name = format!("{} [dynamic]", zone.origin);
+
+    for (index, ServiceInput { service, .. }) in zone.services.iter().enumerate() {
+        let (name, key, default) = match (&zone.dynamic, index) {
+            (None, _) => (service.owner.to_string(), "ttl".into(), schema::DEFAULT_TTL.into()),
+            (Some(_), 0) => (dynamic_name.clone(), "service.ttl".into(), schema::DEFAULT_TTL.into()),
+            (Some(_), _) => {
+                let owner = service.owner.to_string();
+                let pattern = owner.strip_suffix(&format!(".{}", zone.origin)).unwrap_or("@");
+                let key = format!("name.{}.ttl", format_key(pattern));
+                (dynamic_name.clone(), key, format_ttl(&zone.services[0].service))
+            }
+        };
+
+        let ttl = format_ttl(service);
+        if ttl != default
+            && let Some(object) = settings.0.get_mut(&(SettingsSection::Services, name))
+        {
+            object.entry(key).or_insert(Setting { default: Some(default), ..Setting::new(ttl) });
         }
     }
 }

@@ -257,7 +257,7 @@ fn build_cluster_service(
         backup: None,
         clusters: None,
         check: check.cloned(),
-        ttl_secs: expose.ttl_secs.clone(),
+        ttl_secs: Some(expose.ttl_secs.clone()),
         answers: AnswerSize::fixed(ANSWERS_MAX),
         spread_answers: 1,
         all_down: RawAllDown::ServeAll,

@@ -14,7 +14,7 @@
 //! dynamic           keys and clusters of dynamic zones; clusters whose nodes come from dynamic updates
 //! discovery         clusters whose nodes come from an inventory, and the services that use them
 //! coverage          whether each service's policy has clusters, addresses and checks
-//! derived_timing    the timing of health checks that omit it, from the TTLs of their services
+//! derived_timing    omitted TTLs and health check timing, each from the other
 //! detection_time    whether failures are detected within one TTL
 //! detection_hint    health check settings that would detect them in time
 //! probes            check names in a node's `probe`; one probe port shared by several services
@@ -151,9 +151,10 @@ pub(crate) fn validate_config(
     let mut checks = checks::resolve_checks(&config, &key_index, diagnostics);
     let balance = resolve_balance_config(&config.clusters, diagnostics);
     let policies = policies::PolicyTable::resolve(&config, &key_index, diagnostics);
-    let services = services::resolve_services(&config, &key_index, &policies, diagnostics);
+    let mut services = services::resolve_services(&config, &key_index, &policies, diagnostics);
 
     coverage::check_coverage(&config, &key_index, &inventory, &policies, &services, diagnostics);
+    derived_timing::derive_ttls(&config, &inventory, &checks, &policies, &mut services);
     derived_timing::derive_check_timing(&config, &inventory, &mut checks, &policies, &services);
     detection_time::check_detection_times(&config, &inventory, &checks, &policies, &services, diagnostics);
     probes::check_probe_overrides(
@@ -317,7 +318,6 @@ fn build_server_settings(
 ) -> input::AuthoritySettings {
     let rrl = &server.rrl;
     input::AuthoritySettings {
-        edition: server.edition,
         settings_digest: 0,
         nsid: server.nsid.as_deref().unwrap_or_default().as_bytes().into(),
         version: VERSION.into(),
@@ -435,7 +435,6 @@ fn build_inventory(
             check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
             min_nodes: raw.min_nodes.value,
             slow_start: raw.slow_start,
-            has_admission_control: raw.has_admission_control,
             country: raw.country,
             failback: raw.failback,
             static_override: raw.static_override.clone(),
@@ -460,7 +459,6 @@ mod tests {
     use crate::diagnostic::render;
     use crate::server;
     use crate::zone_config;
-    use steerdns_core::base::edition::Edition;
     use steerdns_core::steering::rules::RuleOrder;
     use steerdns_core::steering::service::{AllDownAction, Service};
 
@@ -487,22 +485,14 @@ mod tests {
         let source = |path: &str, text: &str| Arc::new(SourceFile { path: path.into(), text: text.into() });
         let mut diagnostics = Vec::new();
         let origin = Name::parse("example.com.", None).unwrap();
-        let zone = zone_config::parse_zone_config(
-            &source("example.com.toml", zone),
-            &origin,
-            Edition::V1,
-            &mut diagnostics,
-        );
+        let zone =
+            zone_config::parse_zone_config(&source("example.com.toml", zone), &origin, &mut diagnostics);
         let config = ParsedConfig {
             server: server::parse_server_config(
                 &source("steerdns.toml", "listen = [\"[::1]:0\"]"),
                 &mut diagnostics,
             ),
-            clusters: clusters::parse_clusters_config(
-                &source("clusters.toml", CLUSTERS),
-                Edition::V1,
-                &mut diagnostics,
-            ),
+            clusters: clusters::parse_clusters_config(&source("clusters.toml", CLUSTERS), &mut diagnostics),
             zones: vec![RawZone {
                 origin,
                 records: Vec::new(),

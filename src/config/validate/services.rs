@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hashbrown::HashMap;
 
@@ -9,6 +10,7 @@ use super::ids::KeyIndex;
 use super::parsed_config::{ParsedConfig, RawZone};
 use super::policies::PolicyTable;
 use crate::diagnostic::{Diagnostic, SourceSpan};
+use crate::schema;
 use crate::text::wording::format_value;
 use crate::zone_config::{RawAllDown, RawService};
 use crate::zonefile::rdata::type_mnemonic;
@@ -33,6 +35,8 @@ pub(super) struct ResolvedService<'w> {
     pub(super) check: Option<CheckId>,
     /// How to answer while no node is up. `None` if it names an unknown cluster, which has been reported.
     pub(super) all_down: Option<AllDownAction>,
+    /// The TTL in effect, which [`derive_ttls`](super::derived_timing::derive_ttls) may raise above the default.
+    pub(super) ttl_secs: u32,
 }
 
 impl ResolvedService<'_> {
@@ -49,7 +53,7 @@ impl ResolvedService<'_> {
             policy,
             policy_key,
             check: self.check,
-            ttl_secs: self.raw.ttl_secs.value,
+            ttl_secs: self.ttl_secs,
             answers: self.raw.answers,
             spread_answers: self.raw.spread_answers,
             all_down: self.all_down?,
@@ -71,6 +75,10 @@ impl ResolvedService<'_> {
             (binding.owner.value.clone(), binding.rtype, binding.form.clone(), next)
         });
         resolved.collect()
+    }
+
+    pub(super) fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl_secs.into())
     }
 
     pub(super) fn fallback(&self) -> Option<ClusterId> {
@@ -161,6 +169,7 @@ pub(super) fn resolve_services<'w>(
             services.push(ResolvedService {
                 raw,
                 zone_index: zone,
+                ttl_secs: raw.ttl_secs.as_ref().map_or(schema::DEFAULT_TTL_SECS, |ttl| ttl.value),
                 policy_index: policies.find_for_service(raw, zone, config, key_index, diagnostics),
                 check: raw.check.as_ref().and_then(|check| key_index.resolve_check(check, diagnostics)),
                 all_down: match &raw.all_down {

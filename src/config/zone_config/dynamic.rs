@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{IPV6_MODES, RawAllDown, RawService, ServicePolicy};
-use crate::clusters::policies::{self, RawPolicy, default_distance};
+use crate::clusters::policies::{self, RawPolicy};
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, reject_case_collisions};
 use crate::server::transfers::parse_tsig_key_name;
 use crate::text::networks::parse_prefix;
-use crate::text::values::{parse_name_in_zone, take_ttl};
+use crate::text::values::{parse_name_in_zone, take_explicit_ttl};
 use crate::text::wording::format_value;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::distance::DistanceModel;
@@ -163,8 +163,6 @@ struct RawNamePattern {
     ttl_secs: Option<SpannedValue<u32>>,
     detect_within: Option<SpannedValue<Duration>>,
     ipv6: Option<Ipv6Mode>,
-    /// Applies without a named policy.
-    distance: DistanceModel,
 }
 
 /// Parses the steering overrides for dynamic names that match the entry's key, such as `app` or `*.apps`.
@@ -193,21 +191,14 @@ fn parse_name_pattern(value: &ConfigValue<'_>, origin: &Name) -> Option<RawNameP
     let policy = table.take("policy").map(|value| value.parse_reference());
     let policy = policy.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
     let clusters = table.take("clusters").map(|value| policies::parse_cluster_list(&value));
-    let ttl_secs = table.take("ttl").and_then(|value| {
-        let ttl = value.parse_duration()?;
-        diagnostics.extend(
-            (ttl.subsec_millis() != 0).then(|| value.invalid_value_error("a whole number of seconds")),
-        );
-        Some(value.with_span(u32::try_from(ttl.as_secs()).ok()?))
-    });
+    let ttl_secs = take_explicit_ttl(&mut table);
     let detect_within =
         table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
-    let distance = default_distance(table.edition());
     table.finish();
 
     let owner = SpannedValue { value: owner?, span: value.key_span.clone() };
-    Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6, distance })
+    Some(RawNamePattern { owner, check, policy, clusters, ttl_secs, detect_within, ipv6 })
 }
 
 impl RawNamePattern {
@@ -230,18 +221,14 @@ impl RawNamePattern {
             );
         }
         let inherited = Some(&default.policy).filter(|policy| !matches!(policy, ServicePolicy::Inline(_)));
-        let (policy, clusters) = policy_for_clusters(
-            self.policy.or_else(|| inherited.cloned()),
-            clusters,
-            &self.owner,
-            self.distance,
-        );
+        let (policy, clusters) =
+            policy_for_clusters(self.policy.or_else(|| inherited.cloned()), clusters, &self.owner);
         RawService {
             owner: self.owner,
             policy,
             clusters,
             check: self.check.or_else(|| default.check.clone()),
-            ttl_secs: self.ttl_secs.unwrap_or_else(|| default.ttl_secs.clone()),
+            ttl_secs: self.ttl_secs.or_else(|| default.ttl_secs.clone()),
             detect_within: self.detect_within.or_else(|| default.detect_within.clone()),
             ipv6: self.ipv6.or(default.ipv6),
             ..default.clone()
@@ -255,11 +242,11 @@ fn policy_for_clusters(
     named: Option<ServicePolicy>,
     clusters: ClusterList,
     owner: &SpannedValue<Name>,
-    distance: DistanceModel,
 ) -> (ServicePolicy, Option<ClusterList>) {
     let Some(named) = named else {
         let key = SpannedValue { value: format!("service {}", owner.value).into(), span: owner.span.clone() };
-        return (ServicePolicy::Inline(Box::new(RawPolicy::by_distance(key, clusters, distance))), None);
+        let policy = RawPolicy::by_distance(key, clusters, DistanceModel::Backbone);
+        return (ServicePolicy::Inline(Box::new(policy)), None);
     };
     (named, Some(clusters))
 }
@@ -279,7 +266,7 @@ fn parse_default_service(
     clusters: Option<ClusterList>,
 ) -> Option<RawService> {
     let span = table.span().clone();
-    let ttl_secs = take_ttl(&mut table, &span);
+    let ttl_secs = take_explicit_ttl(&mut table);
     let detect_within =
         table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
     let check = table.take("check").and_then(|value| value.parse_reference());
@@ -289,12 +276,11 @@ fn parse_default_service(
     let is_servfail = table.take_enum("all_down", &[("serve-all", false), ("servfail", true)]);
     let failback = table.take_enum("failback", &FailbackMode::ALL);
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
-    let distance = default_distance(table.edition());
     table.finish();
 
     let owner = SpannedValue { value: origin.prepend_label(b"*")?, span };
     let named = named.map(|named| named.map_or(ServicePolicy::Invalid, ServicePolicy::Named));
-    let (policy, clusters) = policy_for_clusters(named, clusters?, &owner, distance);
+    let (policy, clusters) = policy_for_clusters(named, clusters?, &owner);
     Some(RawService {
         owner,
         backup: None,

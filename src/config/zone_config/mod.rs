@@ -13,15 +13,14 @@ use self::dynamic::{RawDynamicConfig, parse_dynamic};
 use self::expose::{RawExposeConfig, parse_expose};
 use self::svcb_srv::RawServiceBinding;
 use crate::clusters::policies::{self, RawPolicy, parse_policy};
-use crate::diagnostic::{Diagnostic, SourceFile};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, parse_document, reject_case_collisions,
 };
 use crate::schema;
 use crate::server::transfers::{RawTransferConfig, parse_nameserver_address, parse_transfer};
-use crate::text::values::{parse_name_in_zone, take_ttl};
+use crate::text::values::{parse_name_in_zone, take_explicit_ttl};
 use crate::text::wording::{closest_match, format_value};
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::dnssec::key::DnssecAlgorithm;
 use steerdns_core::dns::dnssec::signer::SigningPolicy;
 use steerdns_core::dns::wire::name::Name;
@@ -76,8 +75,8 @@ pub struct RawService {
     pub clusters: Option<SpannedValue<Vec<SpannedValue<Arc<str>>>>>,
     /// The check that decides which nodes are up.
     pub check: Option<SpannedValue<Arc<str>>>,
-    /// The TTL in seconds. A default value has the span of the service's key.
-    pub ttl_secs: SpannedValue<u32>,
+    /// `None` if validation derives the TTL.
+    pub ttl_secs: Option<SpannedValue<u32>>,
     /// The number of addresses in an answer.
     pub answers: AnswerSize,
     /// The number of clusters in an answer.
@@ -105,6 +104,11 @@ impl RawService {
     pub(crate) fn names(&self) -> impl Iterator<Item = &SpannedValue<Name>> {
         std::iter::once(&self.owner).chain(&self.backup)
     }
+
+    /// Returns the location of `ttl`, or else that of the service's name.
+    pub(crate) fn ttl_span(&self) -> SourceSpan {
+        self.ttl_secs.as_ref().map_or(&self.owner.span, |ttl| &ttl.span).clone()
+    }
 }
 
 /// The policy of a service.
@@ -130,11 +134,10 @@ pub enum RawAllDown {
 pub fn parse_zone_config(
     source: &Arc<SourceFile>,
     origin: &Name,
-    edition: Edition,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ZoneConfig {
     let (file, parse_status) =
-        parse_document(source, &schema::ZONE, edition, diagnostics, |table| parse_root_table(table, origin));
+        parse_document(source, &schema::ZONE, diagnostics, |table| parse_root_table(table, origin));
     ZoneConfig { parse_status, ..file }
 }
 
@@ -225,7 +228,7 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     );
 
     let mut table = value.parse_named_table("service")?;
-    let ttl_secs = take_ttl(&mut table, &value.key_span);
+    let ttl_secs = take_explicit_ttl(&mut table);
     let detect_within =
         table.take("detect_within").and_then(|value| Some(value.with_span(value.parse_duration()?)));
     let check = table.take("check").and_then(|value| value.parse_reference());
@@ -304,7 +307,7 @@ fn parse_backup(
 }
 
 fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {
-    let follows_weights = table.edition() >= Edition::V2 && table.peek("answers").is_none();
+    let follows_weights = table.peek("answers").is_none();
     AnswerSize { max_addresses: table.take_integer("answers"), follows_weights }
 }
 
@@ -406,7 +409,7 @@ mod tests {
         let mut diagnostics = Vec::new();
         let source = Arc::new(SourceFile { path: "zones/live.example.com.toml".into(), text: text.into() });
         let origin = Name::parse("live.example.com.", None).unwrap();
-        let file = parse_zone_config(&source, &origin, Edition::V1, &mut diagnostics);
+        let file = parse_zone_config(&source, &origin, &mut diagnostics);
         assert!(diagnostics.is_empty(), "{diagnostics:?}");
         file
     }
@@ -433,8 +436,8 @@ mod tests {
         let file = parse_valid_config("[service.play]");
         let play = &file.services[0];
         assert_eq!(
-            (play.ttl_secs.value, play.answers.max_addresses, play.sticky, play.ipv6),
-            (20, 8, false, None)
+            (play.ttl_secs.as_ref().map(|ttl| ttl.value), play.answers.max_addresses, play.sticky, play.ipv6),
+            (None, 8, false, None)
         );
         assert!(matches!(play.all_down, RawAllDown::ServeAll));
         let ServicePolicy::Inline(policy) = &play.policy else { panic!("expected an inline policy") };
@@ -452,8 +455,8 @@ mod tests {
         assert!(matches!(&play.policy, ServicePolicy::Named(key) if &*key.value == "everywhere"));
         assert!(matches!(&play.all_down, RawAllDown::Fallback(key) if &*key.value == "sin"));
         assert_eq!(
-            (play.ttl_secs.value, play.answers.max_addresses, play.sticky, play.ipv6),
-            (60, 2, true, Some(Ipv6Mode::Off))
+            (play.ttl_secs.as_ref().map(|ttl| ttl.value), play.answers.max_addresses, play.sticky, play.ipv6),
+            (Some(60), 2, true, Some(Ipv6Mode::Off))
         );
         assert_eq!(play.detect_within.as_ref().map(|within| within.value), Some(Duration::from_secs(90)));
     }

@@ -287,8 +287,6 @@ pub struct NameserverStatus {
     pub clock_ahead_s: f64,
     /// The commit of the nameserver's configuration.
     pub commit: Option<String>,
-    /// The edition of the nameserver's configuration, or 0 if it is unknown.
-    pub edition: u8,
     /// The digest of the nameserver's configuration.
     pub files: String,
     /// The digest of the nameserver's zone records and the networks in its rules, or an empty string if it is unknown.

@@ -140,7 +140,6 @@ fn site_of(cluster: &Cluster) -> (Option<GeoPoint>, Option<Country>) {
         check: _,
         min_nodes: _,
         slow_start: _,
-        has_admission_control: _,
         failback: _,
         static_override: _,
         nodes: _,

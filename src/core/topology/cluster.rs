@@ -108,10 +108,8 @@ pub struct Cluster {
     /// Number of nodes, per family, that must be up for the cluster to be up. The minimum and default is 1.
     pub min_nodes: u16,
     /// Time that the cluster, and each of its nodes, takes to regain its full traffic share after an outage.
-    /// At most 1 h. The default of 0 disables slow start.
+    /// At most 1 h. Zero disables slow start, and also the limit on clients after the cluster fails or slows down under them.
     pub slow_start: Duration,
-    /// Whether the cluster gets fewer clients after it fails or slows down under them.
-    pub has_admission_control: bool,
     /// How clients return after an outage of the whole cluster.
     pub failback: FailbackMode,
     /// An override from the configuration. Applies to every node that has no override of its own.
@@ -410,7 +408,6 @@ impl Cluster {
             check,
             min_nodes: 1,
             slow_start,
-            has_admission_control: false,
             country: None,
             failback,
             static_override,

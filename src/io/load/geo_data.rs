@@ -112,7 +112,7 @@ struct ActiveDatabase {
 impl GeoData {
     /// Records only which built-in table `geoip` selects. Databases and geofeeds are read later.
     pub(super) fn new(geoip: &GeoipConfig) -> GeoData {
-        GeoData { builtin: geoip.builtin_table(), ..GeoData::default() }
+        GeoData { builtin: geoip.builtin, ..GeoData::default() }
     }
 
     /// Looks up the /24 or /56 of `address`. `locations` is the [merged

@@ -22,25 +22,10 @@ pub fn lint_builtin_table(geoip: &GeoipConfig, databases: &[GeoDatabase], now: D
         ..Diagnostic::global_error(message)
     };
 
-    let table = geoip.builtin_table();
+    let table = geoip.builtin;
     let [has_ipv4, has_ipv6] =
         [0_usize, 1].map(|family| databases.iter().any(|database| database.located_families()[family]));
     let mut notes = Vec::new();
-    if geoip.builtin.is_none() && !(has_ipv4 && has_ipv6) {
-        let family = match (has_ipv4, has_ipv6) {
-            (true, _) => "IPv6 ",
-            (_, true) => "IPv4 ",
-            _ => "",
-        };
-        let message = format!(
-            "{family}clients are located only by country, so all clients in a country are assumed to have the \
-             same nearest cluster"
-        );
-        notes.push(note(message).with_hint(
-            "to locate clients by region, set `builtin = \"regions\"` in `[geoip]` and preview the change \
-             with `steerdns diff`; to keep the current behavior, set `builtin = \"countries\"`",
-        ));
-    }
 
     let is_country_center =
         |location: &GeoLocation| location.point.is_some() && location.precision <= Precision::Country;

@@ -5,10 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use steerdns_config::clusters::{self, ClustersConfig};
 use steerdns_config::diagnostic::{Diagnostic, SourceFile};
-use steerdns_core::base::edition::Edition;
 use steerdns_core::base::lock::lock_ignore_poison;
 
-/// Holds the last parsed clusters.toml, which is parsed again only if its text, path or edition changes. Uses about
+/// Holds the last parsed clusters.toml, which is parsed again only if its text or path changes. Uses about
 /// five times as much memory as the text.
 #[derive(Debug, Default)]
 pub(super) struct ClustersParseCache(Mutex<Option<CachedParse>>);
@@ -16,29 +15,27 @@ pub(super) struct ClustersParseCache(Mutex<Option<CachedParse>>);
 #[derive(Debug)]
 struct CachedParse {
     source: Arc<SourceFile>,
-    edition: Edition,
     file: ClustersConfig,
     diagnostics: Vec<Diagnostic>,
 }
 
 impl ClustersParseCache {
-    /// Parses clusters.toml, or returns the cached result if its path, text and edition are unchanged. Adds its
+    /// Parses clusters.toml, or returns the cached result if its path and text are unchanged. Adds its
     /// diagnostics either way.
     pub(super) fn get_or_parse(
         &self,
         source: &Arc<SourceFile>,
-        edition: Edition,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> ClustersConfig {
         let mut cached = lock_ignore_poison(&self.0);
         let is_same =
             |cached: &CachedParse| (&cached.source.path, &cached.source.text) == (&source.path, &source.text);
         let parsed = match cached.take() {
-            Some(cached) if is_same(&cached) && cached.edition == edition => cached,
+            Some(cached) if is_same(&cached) => cached,
             _ => {
                 let mut diagnostics = Vec::new();
-                let file = clusters::parse_clusters_config(source, edition, &mut diagnostics);
-                CachedParse { source: Arc::clone(source), edition, file, diagnostics }
+                let file = clusters::parse_clusters_config(source, &mut diagnostics);
+                CachedParse { source: Arc::clone(source), file, diagnostics }
             }
         };
         diagnostics.extend(parsed.diagnostics.iter().cloned());
@@ -51,21 +48,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_edition_parses_the_same_text_again() {
-        let cache = ClustersParseCache::default();
-        let source = Arc::new(SourceFile { path: "clusters.toml".into(), text: "[cluster.sin]".into() });
-        let has_slow_start =
-            |edition| !cache.get_or_parse(&source, edition, &mut Vec::new()).clusters[0].slow_start.is_zero();
-        assert_eq!([Edition::V1, Edition::V2, Edition::V1].map(has_slow_start), [false, true, false]);
-    }
-
-    #[test]
     fn unchanged_text_is_parsed_once_but_reports_diagnostics_each_time() {
         let cache = ClustersParseCache::default();
         let read = |path: &str, text: &str| {
             let source = Arc::new(SourceFile { path: path.into(), text: text.into() });
             let mut diagnostics = Vec::new();
-            let file = cache.get_or_parse(&source, Edition::V1, &mut diagnostics);
+            let file = cache.get_or_parse(&source, &mut diagnostics);
             (Arc::clone(&file.clusters[0].key.span.source), diagnostics.len())
         };
         let text = "[cluster.sin]\nplace = [1.35, 103.82]\nnodes = 3\n";

@@ -42,8 +42,8 @@ impl ConfigLoader<'_> {
 
         let empty_cache = ClustersParseCache::default();
         let parse_cache = self.map_cache.map_or(&empty_cache, |cache| &cache.clusters);
-        let parse_clusters = |source: &Arc<SourceFile>, edition, diagnostics: &mut Vec<Diagnostic>| {
-            parse_cache.get_or_parse(source, edition, diagnostics)
+        let parse_clusters = |source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>| {
+            parse_cache.get_or_parse(source, diagnostics)
         };
         let tree =
             self.working_copy.map_or(WorkingCopy::Active(self.find_active_copy), WorkingCopy::Directory);

@@ -47,7 +47,10 @@ fra-1 = [\"192.0.2.21\", \"2001:db8:2::21\"]
 
 pub(crate) fn config_files(clusters: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", clusters);
     files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"everywhere\"\nttl = \"5s\"\n");
     let zone = "$TTL 1h\n@ SOA ns1 hostmaster.example.com. 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";

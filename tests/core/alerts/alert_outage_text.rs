@@ -34,7 +34,10 @@ fn notify(fails: fn(&str, bool) -> bool) -> [Notification; 2] {
 
 fn start_with_failures(fails: fn(&str, bool) -> bool) -> SimServer {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\ngeoip.databases = [\"countries.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\ngeoip.builtin = 'countries'\ngeoip.databases = [\"countries.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", CLUSTERS);
     files
         .insert("zones/example.com.toml", "service = { play.check = \"play\", ingest.check = \"ingest\" }\n");

@@ -50,7 +50,10 @@ fn start_sim(service_settings: &str) -> SimServer {
 
 fn config_files(clusters: &str, service_settings: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", clusters);
     let service_settings =
         format!("[service.play]\npolicy = \"everywhere\"\nttl = \"5s\"\n{service_settings}");

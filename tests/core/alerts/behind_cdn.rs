@@ -76,7 +76,10 @@ fn start_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
 
 fn start_unprobed_server(cdn: Cdn, nodes: Nodes, rules: &str) -> SimServer {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
+    );
     files
         .insert("zones/x.test.zone", "$TTL 300\n@ SOA ns1 hostmaster 1 2 3 4 5\n@ NS ns1\nns1 A 192.0.2.1\n");
     let selection = match cdn {
@@ -432,7 +435,9 @@ fn ipv6_shifts_after_a_cname_have_a_share_of_the_queries() {
         ("share = { own = 10, cdn = 90 }\n", mostly_cdn, &["sin"], &[IpFamily::V6], 0.03),
     ];
     for (rules, answers, clusters, families, expected) in cases {
-        let share = affected_query_share(rules, answers, clusters, families);
+        // By the backbone, some IPv6 clients of `iad` would be nearer to `sin`.
+        let rules = format!("distance = 'great-circle'\n{rules}");
+        let share = affected_query_share(&rules, answers, clusters, families);
         assert!(
             share.is_some_and(|share| (share - expected).abs() < 1e-3),
             "{families:?} of {clusters:?}: {share:?}"

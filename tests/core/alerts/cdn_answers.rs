@@ -66,7 +66,10 @@ fn start_random_server(rng: &mut SeededRng) -> Option<(SimServer, String)> {
     }
 
     let mut files = config_files(&clusters);
-    files.insert("steerdns.toml", "listen = ['127.0.0.1:0']\ngeoip.databases = ['nowhere.mmdb']\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\ngeoip.databases = ['nowhere.mmdb']\n",
+    );
     files.insert("zones/live.example.com.toml", &service);
     Some((SimServer::start(&files).ok()?, clusters + &service))
 }

@@ -7,7 +7,6 @@ use steerdns_config::schema::{FILES, TableSchema, ValueType};
 use steerdns_config::validate::unvalidated_settings;
 use steerdns_core::authority::impact::change::ChangeReport;
 use steerdns_core::authority::plan::effective_settings::EffectiveSettings;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 
 use crate::support::sim_server::MemoryFiles;
@@ -78,7 +77,7 @@ fn vary_table(schema: &'static TableSchema) -> Vec<Variation> {
 fn read(file: &str, text: &str) -> EffectiveSettings {
     let origin = (file != "zones/clusters.toml").then(|| Name::parse("x.test.", None).unwrap());
     let source = SourceFile { path: file.into(), text: text.into() };
-    unvalidated_settings([(origin.as_ref(), &source)], Edition::V2, &HashMap::new())
+    unvalidated_settings([(origin.as_ref(), &source)], &HashMap::new())
 }
 
 fn compare(before: &EffectiveSettings, after: &EffectiveSettings) -> ChangeReport {
@@ -246,7 +245,7 @@ fn files(check: &str, zone_records: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "edition = 2\nlisten = ['127.0.0.1:0']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\n",
+        "listen = ['127.0.0.1:0']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\n",
     );
     let cluster = "cluster.sin = { place = 'Singapore', node.a = ['192.0.2.1'] }";
     files.insert("zones/clusters.toml", &format!("{cluster}\n[check.web]\nkind = 'http'\n{check}\n"));
@@ -274,7 +273,7 @@ fn derived_timing_counts_and_only_the_request_separates_votes() {
 /// Members on different releases compare these digests.
 #[test]
 fn digests_are_the_same_in_every_release() {
-    assert_eq!(digests("path = '/healthz'"), (4703845262768691804, 5212030484701979580));
+    assert_eq!(digests("path = '/healthz'"), (13163207417651767979, 5212030484701979580));
 }
 
 #[test]

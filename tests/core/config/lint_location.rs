@@ -20,7 +20,8 @@ fn load_diagnostics(location: &str, address: &str, geofeed: &str) -> String {
 
 fn config_files(location: &str, address: &str, geofeed: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    let geoip = if geofeed.is_empty() { "" } else { "[geoip]\ngeofeeds = [\"own.csv\"]\n" };
+    let geofeeds = if geofeed.is_empty() { "" } else { "geofeeds = [\"own.csv\"]\n" };
+    let geoip = format!("[geoip]\nbuiltin = 'countries'\n{geofeeds}");
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n{geoip}"));
     files.insert("own.csv", geofeed);
     let clusters = format!(

@@ -1,7 +1,7 @@
 //! Tests of reading, validating and generating configurations.
 
+mod defaults;
 mod diagnostics;
-mod editions;
 mod effective_settings;
 mod ignored_files;
 mod init_inputs;

@@ -21,7 +21,7 @@ fn load_diagnostics(clusters: &str, service: &str) -> String {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     files.insert("small/clusters.toml", clusters);
     files.insert("small/live.example.com.toml", &format!("[service.play]\ncheck = \"edge\"\n{service}"));
@@ -51,12 +51,13 @@ fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
 #[test]
 fn weights_that_long_answers_override_get_a_note() {
     assert_eq!(
-        load_diagnostics(&with_last_weight(50), ""),
+        load_diagnostics(&with_last_weight(50), "answers = 8\n"),
         "small/clusters.toml:11:24: note: the weight of node `fra-1` requests 40% of the clients of cluster \
          `fra`, but the node gets at most 33% because each answer has 3 addresses (set `answers = 1` on the \
          services that use this cluster; clients then have no second address to fall back to)\n"
     );
-    assert_eq!(load_diagnostics(CLUSTERS, ""), "");
+    assert_eq!(load_diagnostics(CLUSTERS, "answers = 8\n"), "");
+    assert_eq!(load_diagnostics(&with_last_weight(50), ""), "");
 }
 
 #[test]

@@ -8,7 +8,10 @@ fn config_files(last_line: &str, services: &str) -> MemoryFiles {
                     [cluster.sin]\nplace = 'Singapore'\ncheck = 'up'\nnode.a = ['192.0.2.11']\n\
                     [cluster.sorry]\nplace = 'London'\ncheck = 'up'\n[cluster.sorry.node]\na = ['192.0.2.21']\n";
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = ['127.0.0.1:0']\ngeoip.databases = ['countries.mmdb']\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\ngeoip.databases = ['countries.mmdb']\n",
+    );
     files.insert("zones/clusters.toml", &format!("{clusters}{last_line}\n"));
     files.insert("zones/x.test.toml", services);
     files.insert("zones/x.test.zone", "$TTL 1h\n@ SOA ns h 1 1h 15m 2w 5m\n@ NS ns\nns A 192.0.2.1\n");

@@ -274,6 +274,7 @@ fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings()
         "[check.play]",
         "[check.play]\ninterval = \"1s\"\ntimeout = \"2.5s\"",
     );
+    files.append(SERVICES_FILE, "ttl = \"5s\"\n");
     for fleet in ["", FLEET] {
         files.append("steerdns.toml", fleet);
         let error = files.load().err().unwrap();
@@ -284,7 +285,7 @@ fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings()
 #[test]
 fn explicit_detect_within_must_cover_the_voting_time() {
     let mut files = init_files("hls/a.m3u8");
-    replace_text(&mut files, SERVICES_FILE, "detect_within = \"9s\"", "detect_within = \"7s\"");
+    files.append(SERVICES_FILE, "detect_within = \"7s\"\n");
     assert_eq!(severities(&files), []);
     files.append("steerdns.toml", FLEET);
     let error = files.load().err().unwrap();

@@ -124,7 +124,7 @@ prop_compose! {
 impl RandomConfig {
     pub(crate) fn to_files(&self) -> MemoryFiles {
         let mut files = MemoryFiles::default();
-        files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n");
+        files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n");
         let geofeed: String =
             self.geofeed.iter().map(|(prefix, country)| format!("{prefix},{country},,,\n")).collect();
         files.insert("own.csv", &geofeed);

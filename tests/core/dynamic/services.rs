@@ -356,7 +356,7 @@ fn cnames_to_load_balancers_are_probed_and_steered() {
         [NEAR_SIN, NEAR_AMS].map(|from| zone.query_from_network("app", rtype, from).answers().join(";"))
     };
     let [east, west] =
-        ["east", "west"].map(|lb| format!("app.k8s.example.com. 20 CNAME {lb}.elb.example.net."));
+        ["east", "west"].map(|lb| format!("app.k8s.example.com. 5 CNAME {lb}.elb.example.net."));
     for rtype in ["A", "AAAA", "TXT", "CNAME"] {
         assert_eq!(cnames(&mut zone, rtype), [&*east, &*west]);
     }

@@ -70,7 +70,7 @@ fn steered_ttl_follows_the_health_check_and_drops_while_a_node_is_suspect() {
     let mut zone = server_with_dynamic_names();
     let ttl_secs =
         |zone: &mut DynamicZoneFixture| zone.query_from_network("solo", "A", NEAR_SIN).message.answers[0].ttl;
-    assert_eq!(ttl_secs(&mut zone), 20, "the cluster wrote 0");
+    assert_eq!(ttl_secs(&mut zone), 5, "the cluster wrote 0");
     let targets = zone.server.sim.snapshot.plan.targets.clone();
     let target = targets.iter().find(|target| target.spec.format_address() == "203.0.113.2").unwrap();
     zone.server.sim.record_late_probe(target, Duration::from_secs(3));
@@ -80,6 +80,9 @@ fn steered_ttl_follows_the_health_check_and_drops_while_a_node_is_suspect() {
 #[test]
 fn steered_ttl_ends_at_a_scheduled_drain_and_is_short_while_failing_open() {
     let mut zone = server_with_dynamic_names();
+    let mut files = config_files();
+    files.append(ZONE_TOML_PATH, "ttl = \"20s\"\n");
+    zone.server.sim.reload(&files).unwrap();
     let ttls = |zone: &mut DynamicZoneFixture| {
         ["app", "solo"].map(|name| zone.query_from_network(name, "A", NEAR_AMS).message.answers[0].ttl)
     };
@@ -386,7 +389,7 @@ fn a_dynamic_name_whose_ipv6_is_down_gets_nodata_while_its_own_ipv4_works() {
     let answer = zone.query_from_network("app", "AAAA", NEAR_SIN);
     assert_eq!(
         (&*answer.status(), answer.addresses().len(), answer.message.authorities[0].ttl),
-        ("NOERROR aa", 0, 20)
+        ("NOERROR aa", 0, 5)
     );
     assert_eq!(
         zone.query_from_network("solo", "AAAA", NEAR_SIN).addresses().len(),

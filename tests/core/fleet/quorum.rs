@@ -23,6 +23,7 @@ port = 80
 [cluster.sin]
 place = [1.35, 103.82]
 check = "edge"
+ramp = "0s"
 node = { sin-1 = ["192.0.2.11"], sin-2 = ["192.0.2.12"] }
 [cluster.fra]
 place = [50.11, 8.68]
@@ -35,7 +36,7 @@ fn start_server() -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\n",
     );
     files.insert("zones/clusters.toml", CLUSTERS);
     files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"in-order\"\nttl = \"20s\"\n");

@@ -17,6 +17,7 @@ use crate::support::config_dir::ConfigDir;
 use crate::support::{countries, geo_databases};
 
 const REGIONS: &str = "builtin = \"regions\"";
+const COUNTRIES: &str = "builtin = \"countries\"";
 const BERKELEY: &str = "128.32.0.9";
 const NEW_YORK: &str = "128.59.0.9";
 const CLUSTERS: &str = r#"
@@ -66,13 +67,9 @@ fn changing_the_table_changes_answers_despite_cached_maps() {
         loaded.cache_update.take().unwrap().run().unwrap();
         chosen_clusters(loaded, [BERKELEY, NEW_YORK])
     };
-    assert_eq!(
-        load("", &live_cache),
-        ["iad", "iad"],
-        "without `builtin`, answers must match earlier releases"
-    );
-    assert_eq!(load(REGIONS, &live_cache), ["sjc", "iad"], "after a reload");
-    assert_eq!(load("builtin = \"countries\"", &Arc::default()), ["iad", "iad"], "after a restart");
+    assert_eq!(load(COUNTRIES, &live_cache), ["iad", "iad"]);
+    assert_eq!(load("", &live_cache), ["sjc", "iad"], "after a reload");
+    assert_eq!(load(COUNTRIES, &Arc::default()), ["iad", "iad"], "after a restart");
 }
 
 #[test]
@@ -87,14 +84,15 @@ fn rules_can_name_subdivisions_of_the_region_table() {
         "DE-BY is not in the table: {diagnostic:?}"
     );
     assert_eq!(chosen_clusters(loaded, [NEW_YORK]), ["sjc"]);
-    write_config("", &rule("US-NY")).assert_diagnostic(Severity::Warning, REGIONS);
+    write_config(COUNTRIES, &rule("US-NY")).assert_diagnostic(Severity::Warning, REGIONS);
 }
 
 /// Loads a rule that sends the clients `from` to `sjc`. A geofeed has the given region for Berkeley's network.
 fn load_with_rule(from: &str, region: &str) -> LoadedConfig {
     let rule = format!("[[policy.near.rule]]\nfrom = {{ {from} }}\nprefer = [\"sjc\"]\n");
     let rules = format!("{rule}[[policy.near.rule]]\nprefer = [\"iad\"]\n");
-    let dir = write_config("databases = [\"countries.mmdb\"]\ngeofeeds = [\"own.csv\"]", &rules);
+    let dir =
+        write_config(&format!("{COUNTRIES}\ndatabases = ['countries.mmdb']\ngeofeeds = ['own.csv']"), &rules);
     dir.write_file("own.csv", format!("128.32.0.0/24,IN,{region},,\n128.59.0.0/24,IN,IN-KA,,\n"));
     dir.load().unwrap()
 }
@@ -178,7 +176,7 @@ fn the_country_table_locates_the_families_that_no_database_locates() {
     for (database, expected) in
         [("'asn.mmdb'", [true, true]), ("'ipv4.mmdb'", [false, true]), ("'city.mmdb'", [false, false])]
     {
-        let dir = write_config(&format!("databases = [{database}]"), "");
+        let dir = write_config(&format!("{COUNTRIES}\ndatabases = [{database}]"), "");
         dir.write_file("ipv4.mmdb", ipv4_only.write_to(Vec::new()).unwrap());
         let loaded = dir.load().unwrap();
         assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
@@ -209,21 +207,29 @@ fn imprecise_sources_and_a_table_older_than_a_year_get_notes() {
             notes.len()
         })
     };
-    assert_eq!(notes("", BuiltinTable::Countries, [365, 366]), [1, 2]);
-    assert_eq!(notes("builtin = \"countries\"", BuiltinTable::Countries, [365, 366]), [0, 1]);
-    assert_eq!(notes(REGIONS, BuiltinTable::Regions, [365, 366]), [0, 1]);
-    assert_eq!(notes("databases = [\"countries.mmdb\"]", BuiltinTable::Countries, [0, 999]), [0, 0]);
-    assert_eq!(notes("databases = ['asn.mmdb']", BuiltinTable::Countries, [0, 999]), [1, 2]);
+    assert_eq!(notes(COUNTRIES, BuiltinTable::Countries, [365, 366]), [0, 1]);
+    assert_eq!(notes("", BuiltinTable::Regions, [365, 366]), [0, 1]);
+    assert_eq!(
+        notes(&format!("{COUNTRIES}\ndatabases = [\"countries.mmdb\"]"), BuiltinTable::Countries, [0, 999]),
+        [0, 0]
+    );
+    assert_eq!(
+        notes(&format!("{COUNTRIES}\ndatabases = ['asn.mmdb']"), BuiltinTable::Countries, [0, 999]),
+        [0, 1]
+    );
     let with_city = format!("{REGIONS}\ndatabases = ['city.mmdb']");
     assert_eq!(notes(&with_city, BuiltinTable::Regions, [0, 999]), [0, 1]);
 
-    assert_eq!(notes("databases = ['city.mmdb']", BuiltinTable::Countries, [0, 999]), [1, 1]);
+    assert_eq!(
+        notes(&format!("{COUNTRIES}\ndatabases = ['city.mmdb']"), BuiltinTable::Countries, [0, 999]),
+        [1, 1]
+    );
 
     // Changing the table after the load saves compiling the region table for each list.
     for (list, count) in [("'city.mmdb', 'country.mmdb'", 1), ("'country.mmdb', 'city.mmdb', 'asn.mmdb'", 0)]
     {
-        let mut loaded = write_config(&format!("databases = [{list}]"), "").load().unwrap();
-        loaded.server.geoip.builtin = Some(BuiltinTable::Regions);
+        let mut loaded = write_config(&format!("{COUNTRIES}\ndatabases = [{list}]"), "").load().unwrap();
+        loaded.server.geoip.builtin = BuiltinTable::Regions;
         let notes = lint_builtin_table(&loaded.server.geoip, &loaded.geo_data.databases, Duration::ZERO);
         assert_eq!(notes.len(), count, "{notes:?}");
     }

@@ -29,9 +29,7 @@ fn run_http_node(latency_ms: impl Fn(u64) -> u64) -> (Vec<(u64, Verdict)>, bool)
 }
 
 fn run_check(clusters: &str, latency_ms: impl Fn(u64) -> u64) -> (Vec<(u64, Verdict)>, bool) {
-    let mut files = config_files(clusters);
-    files
-        .insert("steerdns.toml", &format!("edition = 2\n{}", files.0[std::path::Path::new("steerdns.toml")]));
+    let files = config_files(clusters);
     let mut sim = SimServer::start(&files).unwrap();
     sim.bring_down(&sim.select_targets("sin", None)[0]);
     let (mut scheduler, mut actions, mut running, mut changes) =

@@ -161,6 +161,7 @@ fn partial_failure_survives_a_restart_and_clears_after_a_clean_minute() {
     assert_eq!(slot_counts(&restarted)[0].0, [64, 0]);
     let second = restarted.select_targets("sin/sin-2", None).remove(0);
     restarted.simulate_partial_failure(&second, 0);
+    restarted.advance(Duration::from_secs(30));
     assert_eq!(slot_counts(&restarted)[0].0, [64, 64]);
 }
 

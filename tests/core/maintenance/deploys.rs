@@ -46,7 +46,7 @@ impl Deployment {
         let mut files = MemoryFiles::default();
         files.insert(
             "steerdns.toml",
-            "edition = 2\nlisten = ['127.0.0.1:5300']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\ngeofeeds = ['own.csv']\n",
+            "listen = ['127.0.0.1:5300']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\ngeofeeds = ['own.csv']\n",
         );
         files.insert("own.csv", "20.0.0.0/8,SG,,,\n21.0.0.0/8,DE,,,\n");
         files.insert("zones/clusters.toml", &clusters);

@@ -73,12 +73,9 @@ impl DrainFixture {
         DrainFixture { sim, tracker, steering: None, pending_servers: Vec::new() }
     }
 
-    /// Starts a server in edition 2 with all nodes up. `checks` is added to clusters.toml.
-    fn in_edition_2(checks: &str, zone_toml: &str) -> DrainFixture {
+    /// Starts a server with all nodes up. `checks` is added to clusters.toml.
+    fn with_checks(checks: &str, zone_toml: &str) -> DrainFixture {
         let mut files = files_with_zone(zone_toml);
-        files.insert("steerdns.toml", "edition = 2\nlisten = [\"127.0.0.1:0\"]\n");
-        files
-            .append("steerdns.toml", "geoip = { builtin = \"countries\", databases = [\"countries.mmdb\"] }");
         files.append("zones/clusters.toml", checks);
         DrainFixture::from_files(&files)
     }
@@ -106,6 +103,14 @@ impl DrainFixture {
             unix_now: START_TIME + self.sim.uptime(),
         };
         self.tracker.update(inputs).remove(0)
+    }
+
+    /// Asserts that the nodes of the oldest override can be stopped in exactly `seconds` if browsers are ignored.
+    fn assert_safe_without_browsers_after(&mut self, seconds: u64) {
+        let early = self.advance(seconds - 1);
+        assert!(!early.safe_except_for_browsers && !early.safe_to_stop, "{early:?}");
+        let due = self.advance(1);
+        assert!(due.safe_except_for_browsers, "{due:?}");
     }
 
     /// Asserts that the nodes of the oldest override can be stopped in exactly `seconds`.
@@ -138,27 +143,19 @@ fn nodes_can_be_stopped_after_the_longest_ttl_of_their_own_services() {
             ..DrainProgress::default()
         };
         assert_eq!(fixture.set_override(action, "sin"), expected);
-        fixture.assert_safe_after(137);
+        fixture.assert_safe_without_browsers_after(137);
         assert_eq!(fixture.advance(60).caches_expire, expected.caches_expire);
     }
 }
 
 #[test]
-fn edition_2_waits_until_browsers_have_dropped_the_last_answer() {
+fn drain_waits_until_browsers_have_dropped_the_last_answer() {
     for (action, target) in [("drain", "sin"), ("drain", "sin/sin-1"), ("hold-down", "sin")] {
-        let mut fixture = DrainFixture::in_edition_2("", &play("edge", 5));
+        let mut fixture = DrainFixture::new(&play("edge", 5));
         assert!(!fixture.set_override(action, target).safe_except_for_browsers);
         assert!(fixture.advance(5).safe_except_for_browsers);
         fixture.assert_safe_after(60);
     }
-}
-
-#[test]
-fn edition_1_reports_browser_caches_without_waiting_for_them() {
-    let mut fixture = DrainFixture::new(&play("edge", 20));
-    fixture.set_override("drain", "sin");
-    fixture.assert_safe_after(20);
-    assert_eq!(fixture.advance(0).browser_caches_expire_in_s, 60);
 }
 
 #[test]
@@ -169,7 +166,7 @@ fn only_services_that_browsers_cannot_use_skip_the_wait_for_them() {
                   [check.both]\nkind = \"all\"\nof = [\"edge\", \"rtmp\"]\n";
     let elsewhere = service("vod", r#"["fra", "lhr"]"#, "edge", 5);
     for (check, seconds) in [("rtmp", 5), ("port", 5), ("ingest", 5), ("ping", 65), ("both", 65)] {
-        let mut fixture = DrainFixture::in_edition_2(checks, &format!("{}{elsewhere}", play(check, 5)));
+        let mut fixture = DrainFixture::with_checks(checks, &format!("{}{elsewhere}", play(check, 5)));
         fixture.set_override("drain", "sin");
         fixture.assert_safe_after(seconds);
     }
@@ -211,7 +208,7 @@ fn scheduled_drain_counts_from_its_start() {
     fixture.sim.schedule_override("drain", "sin", Some(Duration::from_secs(3600)), None).unwrap();
     let scheduled = fixture.advance(0);
     assert_eq!((scheduled.caches_expire_in_s, scheduled.in_rotation.len()), (3620, 0));
-    fixture.assert_safe_after(3620);
+    fixture.assert_safe_without_browsers_after(3620);
 }
 
 #[test]
@@ -219,7 +216,7 @@ fn reload_with_a_shorter_ttl_does_not_shorten_the_wait() {
     let mut fixture = DrainFixture::new(&play("edge", 300));
     fixture.set_override("drain", "sin");
     fixture.sim.reload(&files_with_zone(&play("edge", 20))).unwrap();
-    fixture.assert_safe_after(300);
+    fixture.assert_safe_without_browsers_after(300);
     assert_eq!(fixture.sim.snapshot.plan.services[0].ttl_secs, 20);
 }
 
@@ -230,7 +227,7 @@ fn content_steering_extends_the_wait_only_if_it_keeps_players_on_the_nodes() {
         let (drain_time, manifest_ttl) = (Duration::from_secs(300), Duration::from_secs(10));
         fixture.steering = Some(SteeringDrainTiming { drain_time, manifest_ttl, has_node_pathways });
         let progress = fixture.set_override(action, target);
-        fixture.assert_safe_after(progress.cache_time_s);
+        fixture.assert_safe_without_browsers_after(progress.cache_time_s);
         progress.cache_time_s
     };
     let expose = "expose = { names = \"nodes\", check = \"edge\", ttl = \"20s\" }";
@@ -247,10 +244,10 @@ fn wait_for_a_last_resort_starts_when_another_cluster_recovers() {
     let fra = fixture.sim.select_targets("fra", None).remove(0);
     fixture.sim.bring_down(&fra);
     assert_eq!(fixture.set_override("drain", "sin").in_rotation, ["sin/sin-1", "sin/sin-2"]);
-    assert!(!fixture.advance(25).safe_to_stop);
+    assert!(!fixture.advance(25).safe_except_for_browsers);
     fixture.sim.bring_up(&fra);
     assert!(fixture.advance(0).in_rotation.is_empty());
-    fixture.assert_safe_after(20);
+    fixture.assert_safe_without_browsers_after(20);
 }
 
 #[test]
@@ -258,7 +255,7 @@ fn newer_up_override_keeps_a_drained_node_in_rotation() {
     let mut fixture = DrainFixture::new(&play("edge", 20));
     fixture.set_override("drain", "sin");
     assert_eq!(fixture.set_override("hold-up", "sin/sin-2").in_rotation, ["sin/sin-2"]);
-    assert!(!fixture.advance(25).safe_to_stop);
+    assert!(!fixture.advance(25).safe_except_for_browsers);
 }
 
 #[test]
@@ -267,10 +264,10 @@ fn wait_starts_when_the_last_nameserver_has_the_override() {
     fixture.pending_servers.push("ns3".into());
     fixture.set_override("drain", "sin");
     let pending = fixture.advance(25);
-    assert_eq!((pending.safe_to_stop, pending.pending_servers.len()), (false, 1));
+    assert_eq!((pending.safe_except_for_browsers, pending.pending_servers.len()), (false, 1));
     fixture.pending_servers.clear();
     fixture.advance(0);
-    fixture.assert_safe_after(20);
+    fixture.assert_safe_without_browsers_after(20);
 }
 
 #[test]
@@ -281,16 +278,16 @@ fn nodes_with_clients_or_an_unreadable_count_cannot_be_stopped() {
     fixture.report_clients("fra", Some(99));
     fixture.set_override("drain", "sin");
     let busy = fixture.advance(25);
-    assert_eq!((busy.clients, busy.safe_to_stop), (Some(17), false), "two addresses count once");
+    assert_eq!((busy.clients, busy.safe_except_for_browsers), (Some(17), false), "two addresses count once");
     fixture.report_clients("sin/sin-1", Some(0));
     fixture.report_clients("sin/sin-2", None);
     let unreadable = fixture.advance(1);
     assert_eq!(unreadable.uncounted, ["sin/sin-2"]);
-    assert!(!unreadable.safe_to_stop);
+    assert!(!unreadable.safe_except_for_browsers);
     let sin_2 = fixture.sim.select_targets("sin/sin-2", None).remove(0);
     fixture.sim.bring_down(&sin_2);
     // A node keeps its clients if it fails its health check only briefly.
-    fixture.assert_safe_after(30);
+    fixture.assert_safe_without_browsers_after(30);
 }
 
 #[test]
@@ -302,7 +299,7 @@ fn wait_starts_again_after_a_restart() {
     assert!(!fixture.advance(25).in_rotation.is_empty());
     fixture.sim.bring_up(&fra);
     fixture.tracker = DrainTracker::new(fixture.sim.now);
-    fixture.assert_safe_after(20);
+    fixture.assert_safe_without_browsers_after(20);
 }
 
 #[test]
@@ -322,5 +319,5 @@ fn count_of_zero_must_be_read_after_caches_have_expired() {
     fixture.report_clients("sin", Some(0));
     fixture.set_override("drain", "sin");
     // The TTL, the check's interval and timeout, and a second to publish the count.
-    fixture.assert_safe_after(20 + 1 + 2 + 1);
+    fixture.assert_safe_without_browsers_after(20 + 1 + 2 + 1);
 }

@@ -13,7 +13,7 @@ fn config_with_nodes(numbers: RangeInclusive<u8>) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     files.insert(
         "zones/x.test.zone",

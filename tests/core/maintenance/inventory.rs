@@ -38,7 +38,7 @@ fn config_files(inventory: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     let clusters = format!(
         "[check.edge]\nkind = \"tcp\"\nport = 1\n\

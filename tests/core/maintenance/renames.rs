@@ -62,7 +62,7 @@ pub(super) fn files(failback: &str, edit: impl Fn(&str) -> String) -> MemoryFile
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "edition = 2\nlisten = ['127.0.0.1:0']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\n",
+        "listen = ['127.0.0.1:0']\n[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\n",
     );
     files.insert("zones/clusters.toml", &edit(&CLUSTERS.replace("FAILBACK", failback)));
     files.insert("zones/x.test.toml", &edit(SERVICES));

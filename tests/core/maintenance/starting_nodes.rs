@@ -36,6 +36,7 @@ rise = 2
 [cluster.sin]
 place = [1.35, 103.82]
 check = "edge"
+ramp = "0s"
 inventory = {{ file = "sin.json", networks = ["192.0.2.0/24"], max = 10 }}
 {sin_settings}
 [cluster.fra]
@@ -49,7 +50,7 @@ prefer = ["sin", "fra"]
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     files.insert("zones/clusters.toml", &clusters);
     files.insert(

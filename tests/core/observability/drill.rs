@@ -50,7 +50,7 @@ fn small_plan_with_records(clusters: &str, services: &str, records: &str) -> Arc
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\ndatabases = [\"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
+        "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
     );
     files.insert("own.csv", FEED);
     files.insert("small/clusters.toml", clusters);
@@ -116,7 +116,8 @@ fn single_service(impact: &ImpactReport) -> &ServiceImpact {
 
 #[test]
 fn clients_of_a_failed_cluster_move_to_the_next_one() {
-    let impact = predict_impact(&small_plan(CLUSTERS, SERVICES), &["sin"], &[]);
+    let clusters = CLUSTERS.replace("[policy.everywhere]", "[policy.everywhere]\ndistance = 'great-circle'");
+    let impact = predict_impact(&small_plan(&clusters, SERVICES), &["sin"], &[]);
     let play = single_service(&impact);
     let [movement] = &play.moves[..] else { panic!("{play:#?}") };
     assert_eq!(
@@ -184,7 +185,10 @@ fn added_latency_does_not_depend_on_how_a_canary_divides_the_clients() {
         CLUSTERS.replace("[52.37, 4.89]\nregion = \"europe\"", "[3.15, 101.71]").replace("asia", "europe");
     let [plain, with_canary] =
         ["clusters = [\"sin\", \"fra\"]", "share = { europe = 95, ams = 5 }"].map(|policy| {
-            let clusters = clusters.replace("[policy.everywhere]", &format!("[policy.everywhere]\n{policy}"));
+            let clusters = clusters.replace(
+                "[policy.everywhere]",
+                &format!("[policy.everywhere]\ndistance = 'great-circle'\n{policy}"),
+            );
             let (before, after) = snapshots_before_and_after(&small_plan(&clusters, SERVICES), &["sin"]);
             let impact = ImpactBaseline::new(&before, &locations, &DemandModel::ClusterSize, 0.6)
                 .compute_impact(&after, None);
@@ -200,9 +204,7 @@ fn added_latency_does_not_depend_on_how_a_canary_divides_the_clients() {
 
 #[test]
 fn added_distance_follows_the_backbone() {
-    let clusters =
-        CLUSTERS.replace("[policy.everywhere]\n", "[policy.everywhere]\ndistance = \"backbone\"\n");
-    let impact = predict_impact(&small_plan(&clusters, SERVICES), &["sin"], &[]);
+    let impact = predict_impact(&small_plan(CLUSTERS, SERVICES), &["sin"], &[]);
     let movement = &single_service(&impact).moves[0];
     let (ms, km) = (movement.added_ms.unwrap().median, movement.added_km.unwrap().median);
     assert!((12_000.0..15_000.0).contains(&km) && (ms - km / 80.0).abs() < 0.01, "{ms} ms, {km} km");

@@ -59,11 +59,11 @@ fn config_files() -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"test-asn.mmdb\", \"nowhere.mmdb\"]\ngeofeeds = [\"own.csv\"]\n",
     );
     files.insert("own.csv", "20.2.0.0/16,DE,,,\n");
     files.insert("zones/clusters.toml", CLUSTERS);
-    files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"near\"\n");
+    files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"near\"\nttl = \"20s\"\n");
     files.insert(
         "zones/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1 h 1 1h 15m 2w 5m\n@ NS ns1\nns1 A 192.0.2.53\n",

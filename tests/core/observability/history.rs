@@ -39,7 +39,7 @@ fn period(since_secs: u64, until_secs: u64) -> ReportPeriod {
 /// the `sin` table.
 fn config_files(sin_keys: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    let geoip = "[geoip]\ndatabases = [\"nowhere.mmdb\"]\n";
+    let geoip = "[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\n";
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
     let cluster = |key: &str, nodes: &str| {
         format!("[cluster.{key}]\nplace = [1, 1]\ncheck = \"edge\"\nnode = {{ {nodes} }}\n")

@@ -83,7 +83,8 @@ all_down = "servfail"
 /// Compiles [`SERVICES`] and `clusters`, with 11.0.0.0/12 and 2a00::/16 in Singapore, and 11.16.0.0/12 in Germany.
 fn load_plan(clusters: &str) -> Arc<Plan> {
     let mut files = MemoryFiles::default();
-    let geoip = "[geoip]\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"own.csv\"]\n";
+    let geoip =
+        "[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"own.csv\"]\n";
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
     files.insert("own.csv", "11.0.0.0/12,SG,,,\n11.16.0.0/12,DE,,,\n2a00::/16,SG,,,\n");
     files.insert("zones/clusters.toml", clusters);

@@ -35,7 +35,10 @@ node = { gru-1 = ["203.0.113.41"] }
 /// Starts a simulated server with `clusters` as its clusters.toml, and with all nodes up.
 fn start_healthy_server(clusters: &str) -> SimServer {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"nowhere.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", clusters);
     files.insert("zones/live.example.com.toml", "[service.play]\npolicy = \"in-order\"\nipv6 = \"off\"\n");
     files.insert(

@@ -25,7 +25,10 @@ fn carrier_row(asn: u32, trouble: &str) -> String {
 
 fn config_files(rows: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"nowhere.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\n",
+    );
     files.insert(
         "zones/clusters.toml",
         "[check.edge]\nkind = 'tcp'\nport = 80\n[cluster.sin]\nplace = [1, 103]\nnode.a = ['192.0.2.1']\n",

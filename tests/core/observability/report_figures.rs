@@ -69,12 +69,18 @@ impl SampledDeployment {
         std::fs::write(&path, database).unwrap();
 
         let mut files = MemoryFiles::default();
-        let geoip = format!("[geoip]\ndatabases = [\"{}\"]\ngeofeeds = [\"own.csv\"]\n", path.display());
+        let geoip = format!(
+            "[geoip]\nbuiltin = 'countries'\ndatabases = [\"{}\"]\ngeofeeds = [\"own.csv\"]\n",
+            path.display()
+        );
         files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
         let mut text =
             String::from("[check.edge]\nkind = \"tcp\"\nport = 80\nfall = 2\nrise = 2\nhold_down = \"0s\"\n");
+        // Slow start needs a client for each slot, which takes 64 times as long.
+        let ramp = if cluster_keys.contains("ramp") { "" } else { "ramp = \"0s\"\n" };
         for cluster in 0..CLUSTERS {
-            writeln!(text, "[cluster.c{cluster}]\nplace = [1, 1]\ncheck = \"edge\"\n{cluster_keys}").unwrap();
+            writeln!(text, "[cluster.c{cluster}]\nplace = [1, 1]\ncheck = \"edge\"\n{ramp}{cluster_keys}")
+                .unwrap();
             for node in 0..NODES {
                 writeln!(text, "node.n{node} = [\"192.0.2.{}{node}\"]", cluster + 1).unwrap();
             }

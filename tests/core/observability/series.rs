@@ -63,7 +63,10 @@ struct SampledServer {
 /// Returns a configuration with `clusters` and one IPv4 service.
 fn config_files(clusters: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:0\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", clusters);
     files.insert(
         "zones/live.example.com.toml",

@@ -20,7 +20,6 @@ use steerdns_config::expect;
 use steerdns_config::schema::{self, FILES, FileSchema};
 use steerdns_config::server;
 use steerdns_config::zone_config;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::observability::alert::condition::AlertKind;
 
@@ -188,11 +187,9 @@ fn config_errors(file: &FileSchema, text: &str) -> Vec<String> {
     let mut diagnostics = Vec::new();
     match file.name {
         "steerdns.toml" => drop(server::parse_server_config(&source, &mut diagnostics)),
-        "zones/clusters.toml" => {
-            drop(clusters::parse_clusters_config(&source, Edition::LATEST, &mut diagnostics))
-        }
+        "zones/clusters.toml" => drop(clusters::parse_clusters_config(&source, &mut diagnostics)),
         "zones/<origin>.expect.toml" => drop(expect::parse_expectations(&source, &origin, &mut diagnostics)),
-        _ => drop(zone_config::parse_zone_config(&source, &origin, Edition::LATEST, &mut diagnostics)),
+        _ => drop(zone_config::parse_zone_config(&source, &origin, &mut diagnostics)),
     }
     let errors = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     errors.map(|diagnostic| diagnostic.message).collect()

@@ -26,11 +26,9 @@ fn crates_manifests_and_documents_have_the_same_version() {
 }
 
 #[test]
-fn upgrade_notes_start_with_the_previous_version() {
+fn changelog_starts_with_the_steps_from_the_previous_version() {
     let changelog = read_repo_file("CHANGELOG.md");
     let previous = changelog.lines().filter_map(|line| line.strip_prefix("## ")).nth(1);
 
-    let notes = read_repo_file("docs/upgrade-notes.md");
-    let first_heading = notes.lines().find(|line| line.starts_with("## "));
-    assert_eq!(first_heading.and_then(|heading| heading.strip_prefix("## From ")), previous);
+    assert_eq!(changelog.lines().find_map(|line| line.strip_prefix("### Upgrading from ")), previous);
 }

@@ -23,7 +23,7 @@ const BACKUP: &str = "backup = \"play-backup\"\n";
 /// Cluster n has the addresses 192.0.2.n and 2001:db8::n. `service` follows the header of the service `play`.
 fn config_files(service: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\ngeoip.databases = [\"countries.mmdb\"]\n");
+    files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\ngeoip.builtin = 'countries'\ngeoip.databases = [\"countries.mmdb\"]\n");
     files.insert("zones/clusters.toml", "[check.edge]\nkind = \"tcp\"\nport = 80\n");
     for (index, key) in CLUSTERS.iter().enumerate() {
         let node = format!("node.{key}-1 = [\"192.0.2.{index}\", \"2001:db8::{index}\"]");
@@ -103,7 +103,7 @@ proptest! {
     ) {
         let keys: Vec<_> = order[..length].iter().map(|index| CLUSTERS[*index]).collect();
         let policy = if is_by_distance { format!("clusters = {keys:?}\n") } else { only(&order[..length]) };
-        let settings = format!("all_down = {all_down}\n{policy}");
+        let settings = format!("ttl = '20s'\nall_down = {all_down}\n{policy}");
         let (sim, plain) = (start_server(&format!("{BACKUP}{settings}"), &conditions), start_server(&settings, &conditions));
         let plan = &sim.snapshot.plan;
         for ((first, second), qtype) in networks.into_iter().zip(["A", "AAAA"].into_iter().cycle()) {

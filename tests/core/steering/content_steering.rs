@@ -65,7 +65,7 @@ fn preferred_cluster(
 /// of those clusters.
 fn two_cluster_server() -> (SimServer, [ClusterId; 2]) {
     let mut files = config_files("");
-    let services = "expose = \"clusters\"\n[service.play]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\n";
+    let services = "expose = \"clusters\"\n[service.play]\nclusters = [\"sin\", \"fra\"]\ncheck = \"edge\"\nttl = \"20s\"\n";
     files.insert("zones/live.example.com.toml", services);
     let mut sim = SimServer::start(&files).unwrap();
     sim.bring_all_up();

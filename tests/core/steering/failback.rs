@@ -29,11 +29,13 @@ rise = 2
 [cluster.sin]
 place = [1.35, 103.82]
 check = "edge"
+ramp = "0s"
 failback = "manual"
 node = { sin-1 = ["192.0.2.11"], sin-2 = ["192.0.2.12"] }
 [cluster.fra]
 place = [50.11, 8.68]
 check = "edge"
+ramp = "0s"
 failback = "manual"
 node = { fra-1 = ["198.51.100.21"] }
 [cluster.gru]
@@ -45,7 +47,10 @@ node = { gru-1 = ["203.0.113.41"] }
 
 fn config_files(clusters: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"nowhere.mmdb\"]\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\n",
+    );
     files.insert("zones/clusters.toml", clusters);
     files.insert(
         "zones/live.example.com.toml",

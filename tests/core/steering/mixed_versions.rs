@@ -32,7 +32,10 @@ fn config_files(node_counts: [usize; 4], services: &str, records: &str) -> Memor
     clusters.extend(CDNS.map(|key| format!("[cluster.{key}]\ntarget = '{key}.example.net'\ncheck = 'up'\n")));
 
     let mut files = MemoryFiles::default();
-    files.insert("steerdns.toml", "listen = ['127.0.0.1:0']\ngeoip.databases = ['countries.mmdb']\n");
+    files.insert(
+        "steerdns.toml",
+        "listen = ['127.0.0.1:0']\ngeoip.builtin = 'countries'\ngeoip.databases = ['countries.mmdb']\n",
+    );
     files.insert("zones/clusters.toml", &clusters);
     files.insert("zones/x.test.toml", services);
     files.insert(

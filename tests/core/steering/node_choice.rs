@@ -11,16 +11,13 @@ use crate::support::sim_server::{MemoryFiles, SimServer};
 const NETWORK_COUNT: usize = 4000;
 
 /// Returns a configuration with one node for each weight. Node `n0` has the address 192.0.2.1.
-fn configure(edition: u8, weights: &[u32], service: &str) -> MemoryFiles {
+fn configure(weights: &[u32], service: &str) -> MemoryFiles {
     let node = |(index, weight): (usize, &u32)| {
         format!("n{index} = {{ addresses = [\"192.0.2.{}\"], weight = {weight} }}\n", index + 1)
     };
     let nodes: String = weights.iter().enumerate().map(node).collect();
     let mut files = MemoryFiles::default();
-    files.insert(
-        "steerdns.toml",
-        &format!("edition = {edition}\nlisten = [\"127.0.0.1:0\"]\nzones = \"small\"\n"),
-    );
+    files.insert("steerdns.toml", "listen = [\"127.0.0.1:0\"]\nzones = \"small\"\n");
     files.insert(
         "small/clusters.toml",
         &format!(
@@ -66,7 +63,7 @@ fn client_shares(files: &MemoryFiles) -> Vec<f64> {
 
 #[test]
 fn each_of_100_nodes_gets_clients() {
-    let shares = client_shares(&configure(1, &[1; 100], "answers = 1\n"));
+    let shares = client_shares(&configure(&[1; 100], "answers = 1\n"));
     assert_eq!(shares.len(), 100);
     assert!(shares.iter().all(|share| (0.004..0.018).contains(share)), "{shares:?}");
 }
@@ -74,9 +71,9 @@ fn each_of_100_nodes_gets_clients() {
 #[test]
 fn new_node_takes_clients_only_once_it_is_up_and_moves_no_others() {
     let service = "answers = 1\nsticky = true\n";
-    let mut server = start(&configure(1, &[1; 10], service));
+    let mut server = start(&configure(&[1; 10], service));
     let before = sample_answers(&server);
-    server.reload(&configure(1, &[1; 11], service)).unwrap();
+    server.reload(&configure(&[1; 11], service)).unwrap();
     assert!(sample_answers(&server) == before);
     server.bring_all_up();
     let after = sample_answers(&server);
@@ -87,14 +84,14 @@ fn new_node_takes_clients_only_once_it_is_up_and_moves_no_others() {
 }
 
 #[test]
-fn unequal_weights_shorten_answers_in_edition_2_unless_answers_is_set() {
-    for (edition, service, expected) in [(2, "", 0.9), (2, "answers = 8\n", 0.5), (1, "", 0.5)] {
-        let files = configure(edition, &[9, 1], service);
+fn unequal_weights_shorten_answers_unless_answers_is_set() {
+    for (service, expected) in [("", 0.9), ("answers = 8\n", 0.5)] {
+        let files = configure(&[9, 1], service);
         let share = client_shares(&files)[0];
-        assert!((share - expected).abs() < 0.03, "edition {edition}, {service:?}: {share}");
+        assert!((share - expected).abs() < 0.03, "{service:?}: {share}");
         let diagnostics = files.load().unwrap().diagnostics;
         let has_note = diagnostics.iter().any(|diagnostic| diagnostic.message.contains("weight"));
-        assert_eq!(has_note, expected == 0.5, "edition {edition}, {service:?}");
+        assert_eq!(has_note, expected == 0.5, "{service:?}");
     }
-    assert_eq!(sample_answers(&start(&configure(2, &[3, 3], "")))[0].len(), 2);
+    assert_eq!(sample_answers(&start(&configure(&[3, 3], "")))[0].len(), 2);
 }

@@ -114,7 +114,7 @@ fn one_percent_loss_moves_no_clients() {
 const FILES: [(&str, &str); 4] = [
     (
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\nzones = \"zones\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"geoip/own.csv\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\nzones = \"zones\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"geoip/own.csv\"]\n",
     ),
     ("geoip/own.csv", "0.0.0.0/2,SG,,,\n64.0.0.0/2,ID,,,\n128.0.0.0/2,TH,,,\n192.0.0.0/2,DE,,,\n"),
     ("zones/x.test.zone", "$TTL 300\n@ SOA ns1 hostmaster 1 2 3 4 5\n@ NS ns1\nns1 A 192.0.2.1\n"),

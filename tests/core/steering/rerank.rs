@@ -78,7 +78,7 @@ fn config_files_with_clusters(clusters: &str, policy: &str, extra_toml: &str) ->
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\nzones = \"zones\"\n[geoip]\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"geoip/own.csv\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\nzones = \"zones\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\ngeofeeds = [\"geoip/own.csv\"]\n",
     );
     let mut feed = String::new();
     for (country, first_byte) in [("SG", 0u8), ("ID", 64), ("TH", 128), ("DE", 192)] {
@@ -543,6 +543,7 @@ fn booting_nodes_change_no_capacity_and_move_no_clients() {
         assert_eq!(count_by_cluster(&sim, 0), all_clients_at("sin"), "{after}");
 
         sim.bring_up(&added[0]);
+        sim.advance(Duration::from_secs(30));
         assert_capacity(&mut sim, &mut reranker, with_three);
         sim.bring_down(&added[0]);
         assert_capacity(&mut sim, &mut reranker, with_three * 2.0 / 3.0);

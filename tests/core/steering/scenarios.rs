@@ -60,13 +60,13 @@ fn extra_missing_or_duplicate_record_is_a_mismatch() {
         );
         run_scenario(&text, &scenario_dir().join("fixtures")).unwrap().mismatches.is_empty()
     };
-    let a = |last: u8| format!("    play.live.example.com. 20 A 198.51.100.{last}\n");
+    let a = |last: u8| format!("    play.live.example.com. 5 A 198.51.100.{last}\n");
     assert!(passes(&(a(21) + &a(22))) && passes(&(a(22) + &a(21))));
-    assert!(passes("    play.live.example.com. 20 A 2 of 198.51.100.21 198.51.100.22 198.51.100.23\n"));
+    assert!(passes("    play.live.example.com. 5 A 2 of 198.51.100.21 198.51.100.22 198.51.100.23\n"));
     assert!(
         !passes(&a(21)) && !passes(&(a(21) + &a(21))) && !passes(&(a(21) + &a(22) + &a(23))) && !passes("")
     );
-    assert!(!passes("    play.live.example.com. 20 A 1 of 198.51.100.21 198.51.100.22\n"));
+    assert!(!passes("    play.live.example.com. 5 A 1 of 198.51.100.21 198.51.100.22\n"));
 }
 
 #[test]

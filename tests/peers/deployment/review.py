@@ -34,7 +34,7 @@ GIT_SETTINGS = {"GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_SYSTEM": "/dev/nul
 ZONE, SERVICES, EXPECTED = (f"zones/live.example.com.{suffix}" for suffix in ("zone", "toml", "expect.toml"))
 CLUSTERS = "zones/clusters.toml"
 FILES = {
-    "steerdns.toml": 'listen = ["127.0.0.1:5300"]\n[geoip]\ndatabases = ["countries.mmdb"]\n',
+    "steerdns.toml": 'listen = ["127.0.0.1:5300"]\n[geoip]\nbuiltin = "countries"\ndatabases = ["countries.mmdb"]\n',
     ZONE: "$TTL 3600\n@ SOA ns1 hostmaster 1 7200 3600 1209600 60\n@ NS ns1\nns1 A 192.0.2.53\n",
     SERVICES: '[service.play]\npolicy = "near"\ncheck = "edge"\n',
     EXPECTED: '[[expect]]\nname = "play"\nclient = { country = ["DE"] }\ngets = ["fra"]\n',

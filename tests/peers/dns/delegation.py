@@ -36,7 +36,7 @@ SERVICES = "play A 192.0.2.11\n*.any A 192.0.2.11\nscaled A 192.0.2.191\nwatch C
 RSA_KEY = dns.rdata.from_text("IN", "DNSKEY", "257 3 8 AwEAAa" + "A" * 342)
 RSA_RECORDS = f"@ DNSKEY {RSA_KEY}\n@ RRSIG DNSKEY 8 3 60 20600101000000 20200101000000 {dns.dnssec.key_id(RSA_KEY)} @ AAAA\n"
 FILES = {
-    "steerdns.toml": f'edition = 2\nlisten = ["127.0.0.1:5300"]\n[health]\nresolvers = ["{RESOLVER}:53"]\n',
+    "steerdns.toml": f'listen = ["127.0.0.1:5300"]\n[health]\nresolvers = ["{RESOLVER}:53"]\n',
     "nodes.json": '[{"targets": ["192.0.2.130"]}]',
     "zones/clusters.toml": """
         check.up = { kind = "tcp", port = 8080 }

@@ -140,7 +140,7 @@ fn write_server_config(directory: &Path, server: usize) -> FleetServer {
     let peers =
         if server == 0 { String::new() } else { format!("peers = [\"{}:7946\"]\n", server_address(0)) };
     let text = format!(
-        "listen = [\"{ip}:53\"]\nzones = \"../zones\"\n[geoip]\ndatabases = [\"../{}\"]\ngeofeeds = [\"../own.csv\"]\n\
+        "listen = [\"{ip}:53\"]\nzones = \"../zones\"\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"../{}\"]\ngeofeeds = [\"../own.csv\"]\n\
          [fleet]\nname = \"{name}\"\nregion = \"{}\"\nlisten = \"{ip}:7946\"\n{peers}",
         countries::DATABASE_FILE,
         REGIONS[SERVERS[server]],

@@ -35,7 +35,7 @@ const SERVICES: &str = "expose = { names = \"clusters\", check = \"edge\" }\n\
 fn start_server() -> (ServerFixture, ServerProcess, EncryptedClient) {
     let fixture = ServerFixture::new();
     write_certificate(&fixture);
-    fixture.write_file("steerdns.toml", &format!("edition = 2\n{SERVER_TOML}{HTTPS_TOML}"));
+    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{HTTPS_TOML}"));
     fixture
         .write_file("zones/clusters.toml", &CLUSTERS.replace("AT", &fixture.backends[0].address.to_string()));
     fixture.write_file("zones/live.example.com.toml", SERVICES);

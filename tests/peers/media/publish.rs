@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use steerdns_config::clusters;
 use steerdns_config::diagnostic::SourceFile;
-use steerdns_core::base::edition::Edition;
 use steerdns_core::health::check::{CheckKind, RtmpCheck, SrtCheck, SrtRejectPolicy};
 use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::net::UdpSocket;
@@ -48,7 +47,7 @@ fn doc_code_blocks(section: &str, language: &str) -> Vec<String> {
 fn documented_check(section: &str, key: &str) -> CheckKind {
     let source =
         SourceFile { path: "clusters.toml".into(), text: doc_code_blocks(section, "toml").remove(0) };
-    let checks = clusters::parse_clusters_config(&Arc::new(source), Edition::LATEST, &mut Vec::new()).checks;
+    let checks = clusters::parse_clusters_config(&Arc::new(source), &mut Vec::new()).checks;
     checks.into_iter().find(|check| &*check.key.value == key).unwrap().check.kind
 }
 

@@ -109,7 +109,7 @@ def main(directory: Path) -> None:
         run(*enter, *command)
     config = directory / "steerdns.toml"
     # The second signal ends the delay, so the test does not depend on how fast the routes change.
-    config.write_text(re.sub(r'shutdown_delay = ".*"', 'shutdown_delay = "10m"', printed_block("# steerdns.toml\nedition")))
+    config.write_text(re.sub(r'shutdown_delay = ".*"', 'shutdown_delay = "10m"', printed_block("# steerdns.toml\nlisten")))
     shutil.copytree(ROOT / "packaging/etc/zones", directory / "zones")
     (directory / "router.conf").write_text(ROUTER_CONFIG)
     subprocess.Popen([BIRD, "-f", "-c", directory / "router.conf", "-s", directory / "router.ctl"])

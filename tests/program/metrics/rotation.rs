@@ -59,7 +59,7 @@ fn start_server(services: &str) -> SimServer {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
-        "listen = [\"127.0.0.1:5300\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n",
+        "listen = [\"127.0.0.1:5300\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n",
     );
     files.insert("zones/clusters.toml", CLUSTERS);
     files.insert(

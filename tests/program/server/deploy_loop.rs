@@ -29,7 +29,7 @@ impl Site {
         let fixture = ServerFixture::new();
         let runtime = Runtime::new().unwrap();
         let mut clusters = String::from(
-            "[check.edge]\nkind = 'http'\ninterval = '500ms'\ntimeout = '30s'\n[cluster.sin]\nplace = 'sin'\n",
+            "[check.edge]\nkind = 'http'\ninterval = '500ms'\ntimeout = '30s'\n[cluster.sin]\nplace = 'sin'\nramp = '0s'\n",
         );
         for (node, number) in NODES.iter().zip(1..) {
             fixture.write_file(node, "200");
@@ -84,6 +84,7 @@ impl Site {
             assert!(script.contains(printed), "{script}");
             script = script.replace(printed, if status == 200 { "--timeout 1m" } else { "--timeout 2s" });
         }
+        script = script.replace("--wait --timeout 30m", "--wait --ignore-browsers --timeout 30m");
         let functions = format!(
             "steerdns() {{ \"$BINARY\" \"$@\" --config ns1/steerdns.toml; }}\n\
              ssh() {{ printf {status} >next && mv next \"$1\" && echo \"$1\" >>restarted; }}\n\

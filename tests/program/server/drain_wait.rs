@@ -74,7 +74,7 @@ fn wait_returns_after_caches_have_expired_and_the_last_client_has_left() {
     });
 
     let started = Instant::now();
-    let mut drain = WaitingCommand::start(&server, &["drain", "sin-1"]);
+    let mut drain = WaitingCommand::start(&server, &["drain", "sin-1", "--ignore-browsers"]);
     drain.wait_for_line("caches may return the node for 5s, until 20");
     drain.wait_for_line(
         "sin/sin-1: resolver caches have expired, but browsers may use the nodes for another ",
@@ -88,17 +88,15 @@ fn wait_returns_after_caches_have_expired_and_the_last_client_has_left() {
     drain.wait_for_line("sin/sin-1: safe to stop");
     assert_eq!(drain.finish().0, Some(0));
 
-    let mut repeated = WaitingCommand::start(&server, &["drain", "192.0.2.11"]);
+    let mut repeated = WaitingCommand::start(&server, &["drain", "192.0.2.11", "--ignore-browsers"]);
     repeated.wait_for_line("keeping the existing override: sin/sin-1");
     assert_eq!(repeated.finish().0, Some(0));
     assert!(fetch_status(&server)["overrides"][0]["age_s"].as_u64().unwrap() >= 5);
 }
 
 #[test]
-fn edition_2_waits_for_browsers_unless_they_are_ignored() {
+fn drain_waits_for_browsers_unless_they_are_ignored() {
     let fixture = ServerFixture::new();
-    let server_toml = std::fs::read_to_string(fixture.config_path()).unwrap();
-    fixture.write_file("steerdns.toml", &format!("edition = 2\n{server_toml}"));
     let server = fixture.start_warm_server();
     let mut waiting = WaitingCommand::start(&server, &["drain", "sin-1"]);
     waiting.wait_for_line("(--ignore-browsers skips this wait)");
@@ -129,7 +127,7 @@ fn wait_fails_on_timeout_on_clear_and_for_a_last_resort() {
     let (code, message) = down.finish();
     assert!(code == Some(1) && message.contains("override was cleared"), "{message}");
 
-    let (code, message) = WaitingCommand::start(&server, &["drain", "*"]).finish();
+    let (code, message) = WaitingCommand::start(&server, &["drain", "*", "--yes"]).finish();
     assert!(code == Some(1) && message.contains("still in rotation"), "{message}");
 
     assert_eq!(run(&["drain", "sin", "--timeout", "1m"]).0, Some(2));

@@ -270,11 +270,11 @@ fn a_drill_queries_from_the_planned_source_and_fails_if_no_answer_contained_the_
         let output = server.run_cli(&args);
         (output.status.code(), parse_json(&output))
     };
-    let (code, report) = drill("fra");
-    assert_eq!((code, &report["questions"][0]["seen"]), (Some(0), &true.into()), "{report:#}");
     let (code, report) = drill("sin/sin-1");
     assert_eq!(code, Some(1), "{report:#}");
     assert!(report["faults"][0].as_str().unwrap().contains("no clients are routed"), "{report:#}");
+    let (code, report) = drill("fra");
+    assert_eq!((code, &report["questions"][0]["seen"]), (Some(0), &true.into()), "{report:#}");
 }
 
 #[test]

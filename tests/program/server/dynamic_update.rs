@@ -174,7 +174,7 @@ fn operators_can_see_who_changed_what_and_why_an_update_was_refused() {
                    the cluster is not listed in `[dynamic.from]`";
     let diff = server.cli_stdout(&["diff", &old_dir.path().display().to_string()]);
     assert!(diff.contains(warning) && diff.contains("removed from.sin sin"), "{diff}");
-    server.cli_stdout(&["reload"]);
+    server.cli_stdout(&["reload", "--accept-losses"]);
     wait_until("the warning is logged", || {
         server.log_messages().iter().any(|message| message.contains(warning))
     });

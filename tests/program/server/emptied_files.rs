@@ -96,6 +96,7 @@ const TWO_SERVICES: &str = "[service.play]\npolicy = \"everywhere\"\ncheck = \"e
 #[test]
 fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_them() {
     let fixture = ServerFixture::new();
+    fixture.allow_destructive_reloads();
     fixture.write_file("zones/live.example.com.toml", TWO_SERVICES);
     let server = fixture.start_warm_server();
     wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
@@ -108,7 +109,7 @@ fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_t
     let truncated = &TWO_SERVICES[..TWO_SERVICES.find("[service.ingest]").unwrap()];
     fixture.write_file("zones/live.example.com.toml", truncated);
     let applied = server.run_cli(&["reload"]);
-    assert!(applied.status.success(), "the reload succeeds by default: {}", combined_output(&applied));
+    assert!(applied.status.success(), "{}", combined_output(&applied));
     assert!(
         combined_output(&applied).contains("ingest.live.example.com. is no longer served"),
         "{}",
@@ -136,7 +137,6 @@ fn services_lost_by_truncation_are_reported_and_the_suggested_command_restores_t
 #[test]
 fn with_hold_a_truncated_cluster_list_and_an_override_of_all_nodes_need_confirmation() {
     let fixture = ServerFixture::new();
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
     let server = fixture.start_warm_server();
     let original = fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
     fixture.write_file("zones/clusters.toml", &original[..original.find("[cluster.sin]").unwrap()]);
@@ -166,7 +166,6 @@ fn with_hold_drained_nodes_are_removed_without_confirmation_by_a_reload_and_by_a
     let fixture = ServerFixture::new();
     let write_nodes =
         |nodes: &[&str]| fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(nodes, ""));
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
     write_nodes(&all_nodes);
     let server = fixture.start_warm_server();
     write_nodes(&all_nodes[..1]);
@@ -192,6 +191,7 @@ fn with_hold_drained_nodes_are_removed_without_confirmation_by_a_reload_and_by_a
 #[test]
 fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolled_back() {
     let (fixture, repository) = git_sync::git_fixture();
+    fixture.allow_destructive_reloads();
     let first = git_sync::commit_marker(&fixture, &repository, "one");
     let server = fixture.start_warm_server();
     let services = "upstream/zones/live.example.com.toml";
@@ -217,7 +217,6 @@ fn a_commit_that_empties_a_file_is_rejected_and_one_that_removes_it_can_be_rolle
 #[test]
 fn only_the_loss_of_the_last_nameserver_address_is_held() {
     let fixture = ServerFixture::new();
-    fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
     let write_zone = |records: &str| {
         fixture.write_file("zones/live.example.com.zone", &ZONE_TEXT.replace("ns1 A 192.0.2.53\n", records));
     };

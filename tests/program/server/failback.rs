@@ -16,7 +16,7 @@ fn manual_failback_waits_for_the_operator_even_after_a_crash() {
     let clusters = fixture.clusters_toml(&["sin-1", "sin-2"], "");
     fixture.write_file(
         "zones/clusters.toml",
-        &clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\n"),
+        &clusters.replace("[cluster.sin]\n", "[cluster.sin]\nfailback = \"manual\"\nramp = \"0s\"\n"),
     );
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);

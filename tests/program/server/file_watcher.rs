@@ -240,7 +240,10 @@ fn a_reload_turns_watching_on_and_off() {
 fn swapping_directories_loses_no_query_and_never_mixes_configurations() {
     const SWAPS: usize = 8;
     let fixture = watching_fixture();
-    fixture.write_file("steerdns.toml", &format!("zones = \"current/zones\"\n{SERVER_TOML}{WATCH_CONFIG}"));
+    fixture.write_file(
+        "steerdns.toml",
+        &format!("zones = \"current/zones\"\n{SERVER_TOML}{WATCH_CONFIG}losses = 'tell'\n"),
+    );
     for release in ['a', 'b'] {
         write_config_variant(&fixture, release);
         let directory = fixture.path(&format!("release-{release}/zones"));

@@ -34,7 +34,7 @@ impl GitFleet {
             let peer = addresses[1 - member];
             let fleet = format!("[fleet]\nname = 'ns{member}'\nlisten = '{listen}'\npeers = ['{peer}']\n");
             fs::create_dir(fixture.path(&format!("ns{member}"))).unwrap();
-            let config = format!("{SERVER_TOML}{git}{fleet}[reload]\nlosses = 'hold'\n");
+            let config = format!("{SERVER_TOML}{git}{fleet}");
             fixture.write_file(&format!("ns{member}/steerdns.toml"), &config);
         }
 

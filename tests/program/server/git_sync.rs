@@ -699,6 +699,7 @@ fn kill_during_mirror_creation_or_checkout_does_not_block_the_commit() {
 fn good_and_bad_commits_lose_no_query_and_never_mix_configurations() {
     const COMMITS: usize = 6;
     let (fixture, repository) = git_fixture();
+    fixture.allow_destructive_reloads();
     symlink("upstream/zones", fixture.path("zones")).unwrap();
     write_config_variant(&fixture, 'a');
     repository.commit_all("a");

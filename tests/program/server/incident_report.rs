@@ -63,7 +63,7 @@ fn an_outage_is_reported_after_the_server_is_killed() {
     });
     wait_for_report("the countries are recorded", |report| report["moves"][0]["countries"][0].is_array());
     assert_eq!(run_json_report(&fixture, &since)["gaps"], json!([]), "the server is still running");
-    server.cli_stdout(&["drain", "fra", "--why", "<b>disk</b>", "--who", "ana", "--for", "1h"]);
+    server.cli_stdout(&["drain", "fra", "--why", "<b>disk</b>", "--who", "ana", "--for", "1h", "--yes"]);
     // Dropping the server sends SIGKILL.
     drop(server);
 

@@ -159,14 +159,14 @@ fn a_reload_that_replaces_a_drained_node_reports_the_lost_drain() {
 fn an_override_of_all_nodes_prints_a_warning() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
-    let message = server.cli_stdout(&[&["drain", "*"], &BY_ANA[..]].concat());
+    let message = server.cli_stdout(&[&["drain", "*", "--yes"], &BY_ANA[..]].concat());
     assert!(
         message.contains("no healthy node is left to answer queries for play.live.example.com. A"),
         "{message}"
     );
     assert!(message.contains("stay in rotation"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
-    let message = server.cli_stdout(&[&["down", "*"], &BY_ANA[..]].concat());
+    let message = server.cli_stdout(&[&["down", "*", "--yes"], &BY_ANA[..]].concat());
     assert!(message.contains("`all_down`"), "{message}");
 }
 

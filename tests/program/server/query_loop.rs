@@ -53,12 +53,17 @@ pub(crate) fn with_query_load(server: &ServerProcess, work: impl FnOnce(&dyn Fn(
     let (done, latest) = (AtomicBool::new(false), AtomicU32::new(0));
     thread::scope(|scope| {
         let query_thread = scope.spawn(|| run_query_loop(server, &done, &latest));
-        work(&|next| {
+        let wait = |next| {
             wait_until("the new configuration is served", || {
                 latest.load(Ordering::Relaxed) == u32::from(next) || query_thread.is_finished()
             });
-        });
+        };
+        // The scope waits for the query thread, so a failed assertion must end it too.
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| work(&wait)));
         done.store(true, Ordering::Relaxed);
+        if let Err(panic) = outcome {
+            std::panic::resume_unwind(panic);
+        }
         query_thread.join().unwrap()
     })
 }

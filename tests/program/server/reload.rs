@@ -151,6 +151,7 @@ fn many_good_and_bad_reloads_lose_no_query_and_never_mix_configurations() {
     let is_long = std::env::var_os("STEERDNS_LONG").is_some();
     let reloads = if is_long { RELOADS_LONG } else { quick_or_full(RELOADS / 5, RELOADS) };
     let fixture = ServerFixture::new();
+    fixture.allow_destructive_reloads();
     write_config_variant(&fixture, 'a');
     let server = fixture.start_warm_server();
     let (mut accepted, mut baseline_mb) = (0, 0.0);
@@ -226,7 +227,10 @@ fn a_reload_moves_all_clients_of_a_cluster_removed_from_the_policy() {
     let without_fra: String =
         clusters.replace("[policy.everywhere]", "[policy.everywhere]\nclusters = [\"sin\"]");
     fixture.write_file("zones/clusters.toml", &without_fra);
-    assert!(server.run_cli(&["reload"]).status.success(), "an unused cluster is only a warning");
+    assert!(
+        server.run_cli(&["reload", "--accept-losses"]).status.success(),
+        "an unused cluster is only a warning"
+    );
     assert_eq!(resolve_play(&server, GERMANY), ["192.0.2.11", "192.0.2.12"]);
 }
 

@@ -60,7 +60,7 @@ pub struct RawCheck {
     pub(crate) explicit_timing: ExplicitTiming,
 }
 
-/// Which timing keys a check sets. Edition 2 derives the others during validation.
+/// Which timing keys a check sets. Validation derives the others.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExplicitTiming {
     pub(crate) has_interval: bool,

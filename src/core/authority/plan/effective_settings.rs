@@ -11,7 +11,7 @@ pub(crate) const TIMING_KEYS: [&str; 6] =
 
 /// The settings of each object, such as a service or a node, by its section and name.
 ///
-/// A key that has its default of edition 1 is absent, so a release that adds a key computes the same digests.
+/// A key that has its default is absent, so a release that adds a key computes the same digests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EffectiveSettings(pub BTreeMap<(SettingsSection, String), ObjectSettings>);
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::access::AdminAccess;
 use super::dynamic::DynamicZoneConfig;
 use super::zones::SecondariesConfig;
-use crate::base::edition::Edition;
 use crate::dns::dnssec::signer::SigningPolicy;
 use crate::dns::wire::cookie::CookieSecrets;
 use crate::dns::wire::name::Name;
@@ -26,6 +25,8 @@ use crate::topology::geo::location::Prefix;
 
 /// The answer to `version.bind`.
 pub const VERSION: &str = concat!("steerdns ", env!("CARGO_PKG_VERSION"));
+/// The value of the `edition` fields in the API and in gossip. Without it, a peer that runs 0.6.0 reports a difference.
+pub(crate) const EDITION: u8 = 2;
 
 /// The validated and linked configuration from which a Plan is compiled.
 #[derive(Clone, Debug, Default)]
@@ -80,8 +81,6 @@ pub struct ServiceInput {
 /// Identity, limits and access settings of the server.
 #[derive(Clone, Debug, Default)]
 pub struct AuthoritySettings {
-    /// The edition of the configuration.
-    pub edition: Edition,
     /// The digest of the [effective settings](super::effective_settings).
     pub settings_digest: u64,
     /// The server's identifier for NSID, `id.server` and `hostname.bind`; empty if it is not disclosed.

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Map as Object, Value, json};
 
-use super::input::GitCommit;
+use super::input::{EDITION, GitCommit};
 use super::zones::ServedZone;
 use super::{Plan, RoutingMap};
-use crate::base::edition::Edition;
 use crate::health::check::{CheckKind, HealthCheck};
 use crate::steering::distance::DistanceModel;
 use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
@@ -19,7 +18,8 @@ use crate::topology::discovery::NodeDiscovery;
 impl Plan {
     pub fn to_json(&self, commit: Option<&GitCommit>) -> Value {
         let list = |values: Vec<Value>| Value::Array(values);
-        let mut json = json!({
+        json!({
+            "edition": EDITION,
             "commit": commit.map(|commit| json!({
                 "id": &*commit.id, "modified": commit.is_modified,
             })),
@@ -29,12 +29,7 @@ impl Plan {
             "checks": list(self.checks.iter().map(|check| self.check_to_json(check)).collect()),
             "clusters": list(self.inventory.clusters.iter().map(|cluster| self.cluster_to_json(cluster)).collect()),
             "maps": list(self.maps.iter().map(|map| self.map_to_json(map)).collect()),
-        });
-        // Fleet members compare a digest of this JSON, and releases without editions are in edition 1.
-        if self.settings.edition > Edition::V1 {
-            json["edition"] = self.settings.edition.number().into();
-        }
-        json
+        })
     }
 
     fn cluster_keys(&self, clusters: &[ClusterId]) -> Vec<&str> {

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::outbound::has_command;
 use super::{LocalMember, REGION_KEY, to_json};
 use crate::authority::plan::Plan;
+use crate::authority::plan::input::EDITION;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::metrics::{self, Exposition};
 use crate::base::text::format_list;
@@ -158,7 +159,7 @@ impl LocalMember {
         self.summary = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
-            edition: plan.settings.edition.number(),
+            edition: EDITION,
             files: format!("{:016x}", inputs.config_digest),
             zone_records: format!("{zone_records:016x}"),
             settings: format!("{:016x}", plan.settings.settings_digest),
@@ -198,6 +199,10 @@ impl LocalMember {
         let differing = self.differing_records(digests, now);
         let row = |name: &str, region: &str, summary: &MemberSummary| {
             let mut json = json!(summary);
+            if let Some(fields) = json.as_object_mut() {
+                fields.remove("effective_settings");
+            }
+            json["settings"] = summary.settings.as_str().into();
             json["server"] = name.into();
             json["region"] = region.into();
             json

@@ -390,12 +390,7 @@ impl AnswerExplanation {
     /// Returns a phrase that introduces the [possible addresses](Self::possible_addresses), unless each answer has all.
     pub fn describe_rotation(&self) -> Option<String> {
         let count = self.rotates_among.len();
-        match count {
-            0 => None,
-            // The length of a divided answer varies.
-            _ if self.divided_among.len() > 1 => Some(format!("rotates among {count} addresses")),
-            _ => Some(format!("rotates among {count} addresses, {} per answer", self.answer.len())),
-        }
+        (count > 0).then(|| format!("rotates among {count} addresses"))
     }
 
     /// Returns whether load balancing bypasses a cluster in rotation. It also moves the clients of a failed cluster,

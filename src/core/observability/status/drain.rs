@@ -41,7 +41,7 @@ pub struct DrainProgress {
     pub browser_caches_expire_in_s: u64,
     /// Whether nothing remains but the caches of browsers.
     pub safe_except_for_browsers: bool,
-    /// Whether nothing remains. Edition 1 does not wait for the caches of browsers.
+    /// Whether nothing remains.
     pub safe_to_stop: bool,
 }
 

@@ -12,7 +12,6 @@ use super::DrainProgress;
 use crate::authority::impact::last_resort::find_last_resort_clusters;
 use crate::authority::impact::shared_addresses::NodesByAddress;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
-use crate::base::edition::Edition;
 use crate::base::time::format_rfc3339;
 use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
@@ -175,7 +174,7 @@ impl DrainTracker {
 
 /// `history` must be up to date.
 fn build_progress(
-    DrainInputs { snapshot, now, unix_now, .. }: DrainInputs<'_>,
+    DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
     history: &DrainHistory,
     drained: DrainedNodes,
@@ -193,10 +192,8 @@ fn build_progress(
     let is_idle_after = |expiry: Instant| is_idle && now >= expiry + drained.max_count_age;
     let browser_expiry =
         (!history.browser_cache_time.is_zero()).then(|| removed_at + history.browser_cache_time);
-    let awaited_browser_expiry =
-        if snapshot.plan.settings.edition >= Edition::V2 { browser_expiry } else { None };
     let safe_except_for_browsers = is_idle_after(expiry);
-    let safe_to_stop = safe_except_for_browsers && awaited_browser_expiry.is_none_or(is_idle_after);
+    let safe_to_stop = safe_except_for_browsers && browser_expiry.is_none_or(is_idle_after);
     DrainProgress {
         cache_time_s: ceil_secs(history.max_ttl.max(steering_time)),
         content_steering: steering_time > history.max_ttl,

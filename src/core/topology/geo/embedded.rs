@@ -16,10 +16,10 @@ static REGIONS: &[u8] = include_bytes!("../../data/regions.table");
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BuiltinTable {
     /// The country in which each address is registered. Used only for an address family that no database locates.
-    #[default]
     Countries,
     /// The region in which each address is used, derived from a City database. Fills in what configured
     /// databases lack.
+    #[default]
     Regions,
 }
 

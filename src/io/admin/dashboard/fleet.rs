@@ -55,9 +55,6 @@ fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: 
     if server.lacks > 0 {
         differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
     }
-    if server.edition != 0 && server.edition != local.edition {
-        differences.push(format!("edition {}", server.edition));
-    }
     if !server.files.is_empty() && !server.has_same_config(local) {
         differences.push(format!("different {}", FleetStatus::difference_label("files")));
     }

@@ -47,7 +47,7 @@ pub(super) const ALERT_TIMING: AlertTiming = AlertTiming {
 const SERVER_TOML: &str = r#"
 listen = ["127.0.0.1:5300"]
 zones = "zones"
-geoip = { databases = ["test-country.mmdb"] }
+geoip = { builtin = 'countries', databases = ["test-country.mmdb"] }
 evict.edges = { kind = "exec", command = ["/bin/true"], services = ["cast.live.example.com"], max_per_minute = 100 }
 "#;
 const CLUSTERS_TOML: &str = r#"

@@ -44,6 +44,7 @@ const THAW_SECS: u64 = 35;
 
 const SERVER_TOML: &str = r#"
 listen = ["127.0.0.1:5300"]
+geoip.builtin = 'countries'
 geoip.databases = ["countries.mmdb"]
 "#;
 const CANARIES: &str = "health.canaries = ['198.51.100.99:53', '[2001:db8::99]:53']\n";

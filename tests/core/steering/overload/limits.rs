@@ -278,13 +278,10 @@ fn address_space_decides_without_queries() {
 }
 
 #[test]
-fn there_is_no_limit_in_edition_1_or_without_slow_start_or_hold_down() {
-    let mut edition_1 = files_with(&REFERENCE, "[cluster.jkt]", "ramp = \"30s\"");
-    let server = edition_1.0[std::path::Path::new("steerdns.toml")].replace("edition = 2", "");
-    edition_1.insert("steerdns.toml", &server);
+fn there_is_no_limit_without_slow_start_or_hold_down() {
     let no_ramp = files_with(&REFERENCE, "[cluster.jkt]", "ramp = \"0s\"");
     let no_hold_down = files_with(&REFERENCE, "[check.play]", "hold_down = \"0s\"");
-    for files in [edition_1, no_ramp, no_hold_down] {
+    for files in [no_ramp, no_hold_down] {
         assert!(jakarta_slots(&limited_server(&files).snapshot) >= 62);
     }
 }

@@ -61,11 +61,7 @@ struct DegradedServer {
 impl DegradedServer {
     fn start(extra_toml: &str, prefix: &'static str) -> DegradedServer {
         let policy = "quality = { tolerate_ms = 10 }\n";
-        let mut files = config_files_with_clusters(DUAL_STACK_CLUSTERS, policy, extra_toml);
-        // Edition 1 has no client limits.
-        let settings = &files.0[std::path::Path::new("steerdns.toml")];
-        let settings = format!("edition = 2\n{settings}builtin = \"countries\"\n");
-        files.insert("steerdns.toml", &settings);
+        let files = config_files_with_clusters(DUAL_STACK_CLUSTERS, policy, extra_toml);
 
         let mut server = DegradedServer { sim: start_all_up(&files), prefix };
         server.wait(40);
@@ -294,8 +290,7 @@ fn status_names_a_cluster_that_only_its_own_probe_region_cannot_reach() {
     for (blind_region, notices) in
         [("asia", &["clients rerouted (unreachable from their probe region)"][..]), ("europe", &[])]
     {
-        let mut files = config_files_with_clusters(DUAL_STACK_CLUSTERS, "", regions);
-        files.append("steerdns.toml", "builtin = \"countries\"\n");
+        let files = config_files_with_clusters(DUAL_STACK_CLUSTERS, "", regions);
         let mut server = DegradedServer { sim: start_all_up(&files), prefix: SIN_PREFIXES[0] };
         server.wait(40);
 

@@ -28,7 +28,7 @@ fn config_files(country: &str) -> MemoryFiles {
     let countries = [country].into_iter().chain(SITES[1..].iter().map(|site| site.2)).chain(NEAR_PARIS);
     let feed: String =
         (20..).zip(countries).map(|(byte, country)| format!("{byte}.0.0.0/8,{country},,,\n")).collect();
-    let mut files = config_files_with_clusters(&clusters, "", "");
+    let mut files = config_files_with_clusters(&clusters, "distance = 'great-circle'\n", "");
     files.insert("geoip/own.csv", &feed);
     files
 }

@@ -59,7 +59,7 @@ impl Setup {
         }
 
         let mut files = config_files_with_clusters(&clusters, &format!("clusters = {keys:?}\n"), "");
-        let server = "edition = 2\nlisten = ['127.0.0.1:5300']\nzones = 'zones'\n";
+        let server = "listen = ['127.0.0.1:5300']\nzones = 'zones'\n";
         files.insert(
             "steerdns.toml",
             &format!("{server}[geoip]\nbuiltin = 'countries'\ndatabases = ['nowhere.mmdb']\ngeofeeds = ['geoip/own.csv']\n"),

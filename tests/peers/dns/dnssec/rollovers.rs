@@ -48,7 +48,7 @@ impl RolloverFixture {
     fn start(keys: &str) -> RolloverFixture {
         let (fixture, addr) = (ServerFixture::new(), free_port());
         let server_config = format!(
-            "listen = [\"{addr}\"]\n[geoip]\ndatabases = [\"countries.mmdb\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n\
+            "listen = [\"{addr}\"]\n[geoip]\nbuiltin = 'countries'\ndatabases = [\"countries.mmdb\"]\n[admin]\nlisten = \"127.0.0.1:0\"\n\
              [transfer]\nallow = [\"127.0.0.0/8\"]\n"
         );
         fixture.write_file("steerdns.toml", &server_config);

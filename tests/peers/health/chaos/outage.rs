@@ -137,7 +137,7 @@ fn create_fleet(directory: &Path, probe_addrs: &[SocketAddr; 3]) -> Vec<PathBuf>
             fs::write(server_dir.join("zones/live.example.com.zone"), ZONE).unwrap();
             let peers = if server == 0 { String::new() } else { format!("peers = [\"{}\"]\n", ports[0]) };
             let text = format!(
-                "listen = [\"127.0.0.1:0\"]\n{ALERT_TIMING}[geoip]\ndatabases = [\"../{}\"]\n\
+                "listen = [\"127.0.0.1:0\"]\n{ALERT_TIMING}[geoip]\nbuiltin = 'countries'\ndatabases = [\"../{}\"]\n\
                  [fleet]\nname = \"ns{}\"\nregion = \"r{server}\"\nlisten = \"{}\"\n{peers}",
                 countries::DATABASE_FILE,
                 server + 1,

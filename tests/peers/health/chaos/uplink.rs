@@ -149,7 +149,7 @@ fn write_config(directory: &Path, has_canaries: bool) -> std::path::PathBuf {
     // Two servers share a namespace.
     let port = if has_canaries { 5301 } else { 5302 };
     let mut server = format!(
-        "listen = [\"127.0.0.1:{port}\"]\n{ALERT_TIMING}[geoip]\ndatabases = [\"{}\"]\n",
+        "listen = [\"127.0.0.1:{port}\"]\n{ALERT_TIMING}[geoip]\nbuiltin = 'countries'\ndatabases = [\"{}\"]\n",
         countries::DATABASE_FILE
     );
     if has_canaries {

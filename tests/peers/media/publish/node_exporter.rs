@@ -32,7 +32,7 @@ fn exporter_reports_the_load_but_does_not_decide_the_health() {
     let cluster = "[policy.everywhere]\n[cluster.sin]\nplace = 'Singapore'\nnode.sin-1 = { addresses = ['192.0.2.11'], probe = ['127.0.0.1'] }";
     fixture.write_file("zones/clusters.toml", &format!("{play}{checks}{cluster}"));
     fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("edge", "play-with-load"));
-    fixture.write_file("steerdns.toml", &format!("edition = 2\n{SERVER_TOML}"));
+    fixture.write_file("steerdns.toml", SERVER_TOML);
     let server = fixture.start_warm_server();
     let traffic = || {
         let targets = fetch_status(&server)["clusters"][0]["targets"].take();

@@ -1,4 +1,4 @@
-//! Tests the defaults that `edition = 2` selects, and that files without the key keep theirs.
+//! Tests the defaults, and how a TTL and the timing of its health checks are derived from each other.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use steerdns_core::topology::geo::embedded::BuiltinTable;
 use crate::support::signed_zone::config_files;
 use crate::support::sim_server::MemoryFiles;
 
-const EDITION_2: &str = "edition = 2\n";
 const FLEET: &str = "fleet = { name = \"ns1\", listen = \"127.0.0.1:7946\", peers = [\"127.0.0.2:7946\"] }\n";
 const GEOIP: &str = "geoip = { builtin = \"countries\", databases = [\"countries.mmdb\"] }\n";
 const CLUSTER: &str = "[cluster.sin]\nplace = [1.35, 103.82]\nnode.sin-1 = [\"192.0.2.11\"]\n";
@@ -30,8 +29,8 @@ fn files(server: &str, clusters: &str, zone: &str) -> MemoryFiles {
     files
 }
 
-fn load_edition_2(server: &str, clusters: &str, zone: &str) -> Result<Plan, String> {
-    Ok(files(&format!("{EDITION_2}{GEOIP}{server}"), clusters, zone).load()?.plan)
+fn load(server: &str, clusters: &str, zone: &str) -> Result<Plan, String> {
+    Ok(files(&format!("{GEOIP}{server}"), clusters, zone).load()?.plan)
 }
 
 fn timing(plan: &Plan, key: &str) -> Timing {
@@ -41,50 +40,102 @@ fn timing(plan: &Plan, key: &str) -> Timing {
 
 /// Returns the timing of an HTTP check with `check_keys` that one service with `service_keys` uses.
 fn derive(server: &str, check_keys: &str, service_keys: &str) -> Result<Timing, String> {
-    let plan = load_edition_2(server, &format!("{WEB}{check_keys}"), &format!("{PLAY}{service_keys}"))?;
+    let plan = load(server, &format!("{WEB}{check_keys}"), &format!("{PLAY}{service_keys}"))?;
     Ok(timing(&plan, "web"))
 }
 
-/// Returns the settings whose defaults depend on the edition.
+/// Returns the defaults that decide how fast and how gently clients move.
 fn settings(files: &MemoryFiles) -> (BuiltinTable, RemovalPolicy, u32, Duration, Timing) {
     let loaded = files.load().unwrap();
     let (server, plan) = (loaded.server, loaded.plan);
     let (ttl_secs, slow_start) = (plan.services[0].ttl_secs, plan.inventory.clusters[0].slow_start);
-    (server.geoip.builtin_table(), server.reload.removal_policy, ttl_secs, slow_start, timing(&plan, "web"))
+    (server.geoip.builtin, server.reload.removal_policy, ttl_secs, slow_start, timing(&plan, "web"))
 }
 
 #[test]
-fn edition_selects_the_defaults_and_explicit_keys_win() {
-    let original = (BuiltinTable::Countries, RemovalPolicy::Alert, 20, Duration::ZERO, DEFAULT_TIMING);
-    assert_eq!(settings(&files("", WEB, PLAY)), original);
-    assert_eq!(settings(&files("edition = 1", WEB, PLAY)), original);
-    assert_eq!(
-        settings(&files(EDITION_2, WEB, PLAY)),
-        (BuiltinTable::Regions, RemovalPolicy::Hold, 5, Duration::from_secs(30), FIVE_SECOND_TIMING)
-    );
+fn defaults_do_not_depend_on_the_edition_key() {
+    let defaults =
+        (BuiltinTable::Regions, RemovalPolicy::Hold, 5, Duration::from_secs(30), FIVE_SECOND_TIMING);
+    for (line, warning_count) in [("", 0), ("edition = 2", 0), ("edition = 1", 1)] {
+        let files = files(line, WEB, PLAY);
+        assert_eq!(settings(&files), defaults, "{line}");
+
+        let diagnostics = files.load().unwrap().diagnostics;
+        let warnings = diagnostics.iter().filter(|diagnostic| diagnostic.message.contains("edition"));
+        assert_eq!(warnings.count(), warning_count, "{line}");
+    }
+}
+
+#[test]
+fn explicit_keys_replace_the_defaults() {
     let explicit = files(
-        "geoip.builtin = \"countries\"\nreload.losses = \"tell\"\nedition = 2",
+        "geoip.builtin = \"countries\"\nreload.losses = \"tell\"",
         &format!("ramp = \"0s\"\n{WEB}"),
         &format!("{PLAY}ttl = \"20s\""),
     );
-    assert_eq!(settings(&explicit), original);
+    assert_eq!(
+        settings(&explicit),
+        (BuiltinTable::Countries, RemovalPolicy::Alert, 20, Duration::ZERO, DEFAULT_TIMING)
+    );
 }
 
 #[test]
 fn unknown_edition_is_the_only_error() {
-    for (value, message) in
-        [("3", "unknown edition `3`"), ("0", "unknown edition `0`"), ("\"2\"", "without quotes")]
-    {
-        let files = files(&format!("edition = {value}"), WEB, &format!("{PLAY}ttl = \"5s\""));
-        let errors = files.load().err().unwrap();
+    for (value, message) in [("3", "from 1 to 2"), ("0", "from 1 to 2"), ("\"2\"", "without quotes")] {
+        let errors = files(&format!("edition = {value}"), WEB, PLAY).load().err().unwrap();
         assert!(errors.contains(message) && errors.matches("error").count() == 1, "{errors}");
     }
 }
 
 #[test]
-fn edition_1_does_not_derive_timing() {
-    let errors = files(GEOIP, WEB, &format!("{PLAY}ttl = \"5s\"")).load().err().unwrap();
-    assert!(errors.contains("exceeds the TTL of 5s"), "{errors}");
+fn omitted_ttl_grows_to_what_the_check_needs_as_if_it_were_written() {
+    for (check, ttl_secs) in [
+        ("kind = 'http'", 5),
+        ("kind = 'http'\ntimeout = '3s'", 5),
+        ("kind = 'http'\ninterval = '1s'", 7),
+        ("kind = 'http'\ninterval = '2s'", 8),
+        ("kind = 'http'\ntimeout = '5s'", 11),
+        ("kind = 'http'\ninterval = '14s'", 20),
+        ("kind = 'hls'\npath = '/a.m3u8'", 7),
+        ("kind = 'flv'\npath = '/a.flv'", 7),
+        ("kind = 'rtmp'\nplay = 'monitor'", 7),
+        ("kind = 'rtmp'\npublish = 'monitor'", 18),
+        ("kind = 'exec'\ncommand = ['/bin/true']", 7),
+    ] {
+        let clusters = format!("[check.web]\n{check}\n");
+        for server in [GEOIP.to_owned(), format!("{GEOIP}{FLEET}")] {
+            let derived = files(&server, &clusters, PLAY).load().unwrap().plan;
+            let written =
+                files(&server, &clusters, &format!("{PLAY}ttl = '{ttl_secs}s'")).load().unwrap().plan;
+
+            assert_eq!(derived.services[0].ttl_secs, ttl_secs, "{check}");
+            assert_eq!(derived.to_json(None), written.to_json(None), "{check}");
+            assert_eq!(derived.settings.settings_digest, written.settings.settings_digest, "{check}");
+        }
+    }
+}
+
+#[test]
+fn ttl_does_not_grow_if_the_service_chose_a_limit_or_the_check_needs_too_long() {
+    let paced = format!("{WEB}interval = '2s'\n");
+    let patient = load("", &paced, &format!("{PLAY}detect_within = '9s'")).unwrap();
+    assert_eq!(patient.services[0].ttl_secs, 5);
+
+    for (check_keys, service_keys) in [("interval = '2s'", "ttl = '5s'"), ("interval = '15s'", "")] {
+        let errors = derive("", check_keys, service_keys).unwrap_err();
+        assert!(errors.contains("exceeds the TTL of 5s"), "{errors}");
+    }
+}
+
+#[test]
+fn slow_check_raises_only_the_ttls_of_its_own_services() {
+    let clusters = format!("check = 'paced'\n{WEB}[check.paced]\nkind = 'http'\ninterval = '2s'\n");
+    let plan = load("", &clusters, &format!("expose = 'clusters'\n{PLAY}[service.vod]\n")).unwrap();
+
+    let ttl_secs = |name| {
+        plan.services.iter().find(|service| service.owner.to_string().starts_with(name)).unwrap().ttl_secs
+    };
+    assert_eq!(["play.", "vod.", "sin."].map(ttl_secs), [5, 8, 5]);
 }
 
 #[test]
@@ -132,7 +183,6 @@ fn only_omitted_timing_keys_are_derived() {
     assert_eq!(derive("", "timeout = \"3s\"", ""), Ok((300, 3000, 16)));
     assert_eq!(derive("", "fall = 3", ""), Ok((700, 2500, 7)));
     assert_eq!(derive("", "timeout = \"10s\"", "detect_within = \"15s\""), Ok((500, 10_000, 10)));
-    assert!(derive("", "interval = \"1s\"", "").unwrap_err().contains("exceeds the TTL"));
 }
 
 #[test]
@@ -142,11 +192,11 @@ fn shortest_ttl_applies_to_each_member_of_a_composite_check_except_stream_checks
          [check.both]\nkind = \"all\"\nof = [\"web\", \"stream\"]\n"
     );
     let zone = format!(
-        "{PLAY}ttl = \"1m\"\n[service.vod]\ncheck = \"vod\"\nttl = \"1m\"\n[service.live]\ncheck = \"both\"\n"
+        "{PLAY}ttl = \"1m\"\n[service.vod]\ncheck = \"vod\"\nttl = \"1m\"\n[service.live]\ncheck = \"both\"\nttl = \"5s\"\n"
     );
-    let errors = load_edition_2("", &checks, &zone).err().unwrap();
+    let errors = load("", &checks, &zone).err().unwrap();
     assert!(errors.contains("`stream`") && errors.contains("`detect_within = \"7s\"`"), "{errors}");
-    let plan = load_edition_2("", &checks, &format!("{zone}detect_within = \"7s\"")).unwrap();
+    let plan = load("", &checks, &format!("{zone}detect_within = \"7s\"")).unwrap();
     let timings = ["web", "stream", "vod"].map(|key| timing(&plan, key));
     assert_eq!(timings, [FIVE_SECOND_TIMING, DEFAULT_TIMING, DEFAULT_TIMING]);
 }
@@ -161,35 +211,46 @@ fn checks_of_clusters_cdns_and_fallbacks_are_derived() {
     for (keys, check) in
         [("[\"sin\", \"cdn\"]", "cdn"), ("[\"sin\"]\nall_down = { fallback = \"fra\" }", "spare")]
     {
-        let plan = load_edition_2("", &clusters, &format!("[service.play]\nclusters = {keys}")).unwrap();
+        let plan = load("", &clusters, &format!("[service.play]\nclusters = {keys}")).unwrap();
         assert_eq!(["web", check].map(|key| timing(&plan, key)), [FIVE_SECOND_TIMING; 2]);
     }
 }
 
-#[test]
-fn checks_of_dynamic_names_are_derived() {
+/// Loads a dynamic zone with the checks `web`, `slow` and `stream`. `keys` are added to `[dynamic]`.
+fn load_dynamic(keys: &str) -> Plan {
     let key = "key.\"sin.example.com\".secret = \"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=\"\n";
     let mut files = files(
-        &format!("{EDITION_2}{GEOIP}{key}"),
-        &format!("{WEB}[check.slow]\nkind = \"http\"\n"),
-        "[dynamic]\nfrom = { sin = \"sin.example.com\" }\nnetworks = [\"203.0.113.0/24\"]\n\
-         service = { check = \"web\" }\nname.vod = { check = \"slow\", ttl = \"1m\" }\n",
+        &format!("{GEOIP}{key}"),
+        &format!("{WEB}[check.slow]\nkind = 'http'\n[check.stream]\nkind = 'hls'\npath = '/a.m3u8'\n"),
+        &format!("[dynamic]\nfrom = {{ sin = 'sin.example.com' }}\nnetworks = ['203.0.113.0/24']\n{keys}"),
     );
     files.insert(
         "zones/live.example.com.zone",
         "$TTL 1h\n@ SOA ns1.example.net. hostmaster 1 1h 15m 2w 5m\n@ NS ns1.example.net.\n",
     );
-    let plan = files.load().unwrap().plan;
+    files.load().unwrap().plan
+}
+
+#[test]
+fn checks_of_dynamic_names_are_derived() {
+    let plan = load_dynamic("service.check = 'web'\nname.vod = { check = 'slow', ttl = '1m' }\n");
     assert_eq!(["web", "slow"].map(|key| timing(&plan, key)), [FIVE_SECOND_TIMING, DEFAULT_TIMING]);
 }
 
-/// Fleet members compare a digest of this JSON, which must not change for edition 1.
 #[test]
-fn compiled_configuration_differs_by_edition_even_if_all_keys_are_explicit() {
-    let json = |edition: &str| {
-        let (clusters, zone) = (format!("ramp = \"0s\"\n{WEB}"), format!("{PLAY}ttl = \"20s\""));
-        files(&format!("{edition}{GEOIP}"), &clusters, &zone).load().unwrap().plan.to_json(None)
-    };
-    assert_eq!(json("").get("edition"), None);
-    assert_eq!(json(EDITION_2)["edition"], 2);
+fn each_dynamic_name_pattern_gets_the_ttl_that_its_check_needs() {
+    let ttls = |plan: &Plan| plan.services.iter().map(|service| service.ttl_secs).collect::<Vec<_>>();
+    let keys = "service.check = 'stream'\nname.'*.api'.check = 'web'\nname.vod.ipv6 = 'off'\n";
+    let derived = load_dynamic(keys);
+    assert_eq!(ttls(&derived), [7, 5, 7]);
+
+    let written = load_dynamic(&format!("{keys}service.ttl = '7s'\nname.'*.api'.ttl = '5s'\n"));
+    assert_eq!(derived.settings.settings_digest, written.settings.settings_digest);
+    assert_eq!(ttls(&load_dynamic(&format!("{keys}service.ttl = '9s'"))), [9, 9, 9]);
+}
+
+/// A fleet member that runs 0.6.0 compares a digest of this JSON.
+#[test]
+fn compiled_configuration_still_has_the_edition() {
+    assert_eq!(load("", WEB, PLAY).unwrap().to_json(None)["edition"], 2);
 }
