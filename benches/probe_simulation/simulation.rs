@@ -235,6 +235,7 @@ enum SimResult {
 pub(crate) fn tcp_check(interval_ms: u64, timeout_ms: u64, fall: u32, rise: u32) -> HealthCheck {
     let (interval, timeout) = (Duration::from_millis(interval_ms), Duration::from_millis(timeout_ms));
     HealthCheck {
+        node_zones: Default::default(),
         key: "edge".into(),
         kind: CheckKind::Tcp,
         port: 80,

@@ -2,8 +2,6 @@
 # Encoders publish to live/NAME, and viewers play watch/NAME on any node. 198.18.0.10 is the origin. Change both passwords.
 # The relay uses RTMP, which DROPS H.265 AND OPUS TRACKS: see the manual for SRT. RTSP would put the sound behind the picture.
 
-# Ends a connection to an encoder or to the origin that has gone silent. The default is 10s.
-readTimeout: 4s
 rtspTransports: [tcp]
 # Each node would name its segments differently, so hls-cache.conf serves HLS instead.
 hls: no

@@ -10,6 +10,7 @@ use steerdns_core::health::check::{
 };
 use steerdns_core::health::http_resource::HttpResource;
 use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::stream::PriorStatus;
 use steerdns_core::health::target::{ProbeSpec, TargetKey};
 use steerdns_core::health::verdict::ProbeResult;
 use steerdns_io::probe::check_state::SharedCheckState;
@@ -51,7 +52,16 @@ pub async fn probe_with_details(
 ) -> (String, Vec<ProbeDetail>) {
     let spec = probe_spec(kind, probe_addr);
     let prepared = SharedCheckState::new(&spec.check);
-    probe_with_state(&spec, &prepared, &TargetProbeState::default(), timeout).await
+    probe_with_state(&spec, &prepared, &initial_state(&spec.check.kind), timeout).await
+}
+
+/// The target of a playback check starts as down. A new one would have no result while its first keyframe may still come.
+pub(crate) fn initial_state(kind: &CheckKind) -> TargetProbeState {
+    let state = TargetProbeState::default();
+    if matches!(kind, CheckKind::Flv(_) | CheckKind::Rtmp(_) | CheckKind::Rtmps(..)) {
+        state.set_prior_status(PriorStatus::Down);
+    }
+    state
 }
 
 /// Runs one probe with the state left by earlier probes, and returns its result as text together with its

@@ -51,8 +51,8 @@ impl TestProber {
         let spec = probe_spec(kind, address);
         TestProber {
             prepared: SharedCheckState::new(&spec.check),
+            state: super::probing::initial_state(&spec.check.kind),
             spec,
-            state: TargetProbeState::default(),
             timeout: LONG_TIMEOUT,
         }
     }

@@ -16,7 +16,6 @@ pub(super) struct TemplateComments {
     /// Continues `any_status` in an `http` check.
     pub(super) https_redirect: &'static str,
     pub(super) any_certificate: &'static str,
-    pub(super) segments: &'static str,
     pub(super) handshake_only: &'static str,
     pub(super) location: &'static str,
     pub(super) probe: &'static str,
@@ -46,7 +45,6 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
     https_redirect: ". A redirect to HTTPS passes even if the backend is down, so use `--service play=https` for \
          such nodes",
     any_certificate: "accepts any certificate; remove this line to require a valid certificate",
-    segments: "the node must also deliver each new segment",
     handshake_only: "any RTMP handshake passes; to check an application, replace this line with \
          an `app` setting",
     location: "latitude, longitude",
@@ -74,7 +72,6 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     any_status: "5xx 和假死算故障，403、404 不算；如需要求 200-299，把这一行换成 `path`",
     https_redirect: "。跳转到 HTTPS 的节点即使后端故障也会通过，请改用 `--service play=https`",
     any_certificate: "接受任何证书；删除这一行则校验证书",
-    segments: "节点还必须能返回每个新切片",
     handshake_only: "完成 RTMP 握手即健康，假死即故障；如需检查应用，把这一行换成 `app`",
     location: "纬度, 经度",
     probe: "`probe` 是探测地址，可以与解析返回的地址不同。",

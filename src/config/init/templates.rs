@@ -103,9 +103,6 @@ impl InitConfig {
             (None, _) => {}
         }
 
-        if kind == "hls" {
-            lines.push(append_comment("segments = true", comments.segments));
-        }
         if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
             lines.push(append_comment("verify = false", comments.any_certificate));
         }

@@ -246,18 +246,20 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "max_age",
         Duration("1s", "1h"),
         "",
-        "Maximum time that the playlist can go without a new segment. Defaults to three times the \
-         playlist's target duration.",
+        "Maximum time that the playlist can go without a new segment. The default \
+         [follows the segments](streaming.md#checking-an-edge). A value below 1.5 times their median duration, or that of a \
+         part, is raised to that, up to 15 seconds.",
     )
     .for_kinds(&["hls"]),
     optional_key(
         "segments",
         Boolean,
-        "false",
+        "true",
         "Whether each probe also requests the first bytes of the next segment. A timeout counts once the \
          segment has been listed for one target duration. The check does not notice corrupt media, a missing \
          AES key, or a failed audio rendition or second variant. Segments on other hosts, or with `IMPORT` or \
-         `QUERYPARAM` variables, are skipped with a warning.",
+         `QUERYPARAM` variables, are skipped with a warning. Unless you set this key, so are those of a node that has \
+         answered only 401 or 403 for them.",
     )
     .for_kinds(&["hls"]),
     optional_key(

@@ -25,6 +25,11 @@ pub(super) fn resolve_checks(
     let mut checks: Vec<HealthCheck> =
         raw.iter().map(|raw| resolve_check(raw, config, key_index, diagnostics)).collect();
 
+    let node_zones = list_node_zones(config);
+    for check in checks.iter_mut().filter(|check| matches!(check.kind, CheckKind::Hls(_))) {
+        check.node_zones.clone_from(&node_zones);
+    }
+
     for index in 0..checks.len() {
         let Some(layers) = &raw[index].composite else { continue };
         if let Some(cycle) = find_cycle(&checks, index) {
@@ -64,6 +69,15 @@ pub(super) fn resolve_checks(
         }
     }
     checks.into_iter().map(Arc::new).collect()
+}
+
+/// See [`HealthCheck::node_zones`].
+fn list_node_zones(config: &ParsedConfig) -> Vec<String> {
+    let zones = config
+        .zones
+        .iter()
+        .filter(|zone| zone.steering.expose.as_ref().is_some_and(|expose| expose.include_nodes));
+    zones.map(|zone| zone.origin.to_string().trim_end_matches('.').to_owned()).collect()
 }
 
 fn resolve_check(

@@ -177,6 +177,7 @@ fn derived_check_settings(check: &HealthCheck) -> Vec<(&'static str, String)> {
             derived.push(("rejected", "fails".into()))
         }
         CheckKind::Srt(_) => derived.push(("rejected", "succeeds".into())),
+        CheckKind::Hls(hls) if hls.segments == Some(true) => derived.push(("segments", "true".into())),
         CheckKind::Tcp
         | CheckKind::Tls(..)
         | CheckKind::Http(_)

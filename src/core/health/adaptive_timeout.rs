@@ -78,8 +78,12 @@ impl PeakDuration {
         self.maximums = if self.count == 0 { [duration, current] } else { [current.max(duration), previous] };
     }
 
+    pub(crate) fn maximum(&self) -> Duration {
+        self.maximums[0].max(self.maximums[1])
+    }
+
     pub(crate) fn late_threshold(&self) -> Duration {
-        self.maximums[0].max(self.maximums[1]) * 3 / 2
+        self.maximum() * 3 / 2
     }
 }
 

@@ -57,6 +57,8 @@ pub struct HealthCheck {
     pub secrets: CheckSecrets,
     /// A digest of what a probe requests and expects, without secrets and local paths.
     pub request_digest: u64,
+    /// The zones, without a final dot, in which `expose` gives each node the hostname `<node>.<cluster>.<zone>`.
+    pub node_zones: Vec<String>,
 }
 
 impl HealthCheck {
@@ -74,6 +76,7 @@ impl HealthCheck {
             proxy_protocol: None,
             secrets: CheckSecrets::default(),
             request_digest: 0,
+            node_zones: Vec::new(),
         }
     }
 

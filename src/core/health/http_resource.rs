@@ -24,10 +24,12 @@ pub struct HlsCheck {
     pub resource: HttpResource,
     /// Whether the playlist must advance and must not have ended; default true.
     pub live: bool,
-    /// How long the playlist may stay unchanged; 1 s ..= 1 h, default 3 target durations.
+    /// How long the playlist may stay unchanged; 1 s ..= 1 h. See
+    /// [`stall_limit`](super::stream::playlist::MediaPlaylist::stall_limit).
     pub max_age: Option<Duration>,
-    /// Whether the first bytes of the newest segments must arrive; default false.
-    pub segments: bool,
+    /// Whether the first bytes of the newest segments must arrive. `None` is the default: they must, unless they need a
+    /// viewer's token.
+    pub segments: Option<bool>,
 }
 
 /// A check of an HTTP-FLV stream that must send media.

@@ -7,6 +7,7 @@
 //!   state_machine    the target's verdict, updated by each probe result
 //!   partial_failure  whether the target fails intermittently
 //!   unprobeable      why probes may say nothing about the target
+//! stream           whether a playlist advances, a segment counts as bad, or media is overdue
 //! stalls           periods in which this nameserver could not run; they do not count against any target
 //! target_status    the publisher's view of one target, and its persisted form
 //! state_table      the publisher's view of all targets of a Plan
@@ -67,6 +68,7 @@ pub mod stalls;
 pub mod state_machine;
 pub mod state_table;
 pub mod stats;
+pub mod stream;
 pub mod target;
 pub mod target_status;
 pub mod unprobeable;

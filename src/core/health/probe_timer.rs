@@ -135,11 +135,18 @@ impl ProbeTimer {
         {
             adaptive_timeout.record_latency(latency);
         }
+
+        // The first probes do not show how long the wait for a keyframe can be.
+        let mut longest_wait = PeakDuration::default();
+        if check.kind.plays_stream() {
+            longest_wait.record(check.timeout);
+        }
+
         ProbeTimer {
             schedule_origin,
             tracker: tracker.without_suspicion(),
             adaptive_timeout,
-            longest_wait: PeakDuration::default(),
+            longest_wait,
             earliest_overdue: now,
             in_flight: Vec::new(),
             superseded: Vec::new(),

@@ -153,7 +153,7 @@ impl HealthStats {
         let clusters = lock_ignore_poison(&self.clusters).clone();
 
         let help = "Total number of probe results, by outcome. `late` means that the probe is slow but still \
-                    running; `local` means that this nameserver could not run the probe.";
+                    running; `local` means that this nameserver could not run the probe, or got no result from it.";
         let mut probes = exposition.family("steerdns_probes_total", MetricKind::Counter, help);
         for (cluster, metrics) in &clusters {
             for (label, count) in RESULT_LABELS.into_iter().zip(&metrics.probes) {

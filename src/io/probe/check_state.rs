@@ -1,6 +1,6 @@
 //! State shared by all probes of a check.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use super::error::ProbeError;
 use super::graceful_close::GracefulCloser;
@@ -9,7 +9,9 @@ use super::icmp::IcmpSockets;
 use super::resolve::TargetResolver;
 use super::srt::crypto::{StreamKey, WrappingKey};
 use super::{exec, tls};
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{CheckKind, HealthCheck, HttpVersion};
+use steerdns_core::health::stream::StreamMonitor;
 
 /// State shared by all probes of a check. It is built when the check is added, and rebuilt when a reload
 /// changes the check's probe settings or secrets.
@@ -21,6 +23,7 @@ pub struct SharedCheckState {
     resolver: TargetResolver,
     closer: GracefulCloser,
     wrapping_key: OnceLock<WrappingKey>,
+    stream_monitor: Mutex<StreamMonitor>,
 }
 
 impl SharedCheckState {
@@ -64,6 +67,11 @@ impl SharedCheckState {
     pub(super) fn generate_stream_key(&self, passphrase: &str) -> Result<StreamKey, ProbeError> {
         let salt = super::random_bytes()?;
         self.wrapping_key.get_or_init(|| WrappingKey::new(passphrase, salt)).generate_stream_key()
+    }
+
+    /// Lock this before any state of a target.
+    pub(super) fn lock_stream_monitor(&self) -> MutexGuard<'_, StreamMonitor> {
+        lock_ignore_poison(&self.stream_monitor)
     }
 
     pub(super) fn closer(&self) -> &GracefulCloser {

@@ -20,6 +20,8 @@ pub(super) enum ProbeError {
     Local(Arc<str>),
     /// The probe could not leave this server, for example because of a missing route or the local firewall.
     NoRoute(Arc<str>),
+    /// It is too early to tell whether the target works.
+    Undecided,
 }
 
 impl ProbeError {

@@ -234,6 +234,7 @@ mod tests {
             Ok(()) => "succeeded".into(),
             Err(ProbeError::Target(cause)) => cause.to_string(),
             Err(ProbeError::Local(message) | ProbeError::NoRoute(message)) => format!("local: {message}"),
+            Err(ProbeError::Undecided) => "undecided".into(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Counts the media tags in an FLV stream (Adobe FLV specification 10.1, annex E) without buffering them.
 
-use super::rtmp::play::is_media;
+use super::media_frames::{FrameDetector, PREFIX_LEN};
 
 /// Maximum size of the file header, which is normally 9 bytes.
 const MAX_HEADER_BYTES: u32 = 64 * 1024;
@@ -11,6 +11,7 @@ pub(super) struct FlvTagCounter {
     state: FlvParseState,
     /// The received part of an incomplete header.
     partial_header: Vec<u8>,
+    pub(super) frames: FrameDetector,
     media_count: u32,
     bytes_received: u64,
 }
@@ -23,7 +24,7 @@ enum FlvParseState {
     Skip(u32),
     /// A tag header: type, length, timestamp, stream ID.
     TagHeader,
-    /// A tag's payload, with `remaining` bytes still to come. `prefix` collects its first two bytes.
+    /// A tag's payload, with `remaining` bytes still to come. `prefix` collects its first bytes.
     Payload { kind: u8, remaining: u32, prefix: Vec<u8> },
 }
 
@@ -32,6 +33,7 @@ impl FlvTagCounter {
         FlvTagCounter {
             state: FlvParseState::FileHeader,
             partial_header: Vec::new(),
+            frames: FrameDetector::default(),
             media_count: 0,
             bytes_received: 0,
         }
@@ -82,18 +84,18 @@ impl FlvTagCounter {
                         _ => FlvParseState::Payload {
                             kind: header[0] & 0x1F,
                             remaining,
-                            prefix: Vec::with_capacity(2),
+                            prefix: Vec::with_capacity(PREFIX_LEN),
                         },
                     };
                 }
                 FlvParseState::Payload { kind, remaining, prefix } => {
                     let available = (*remaining).min(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
                     let (payload, rest) = bytes.split_at(available as usize);
-                    prefix.extend(payload.iter().take(2 - prefix.len()));
+                    prefix.extend(payload.iter().take(PREFIX_LEN - prefix.len()));
                     *remaining -= available;
                     bytes = rest;
                     if *remaining == 0 {
-                        self.media_count += u32::from(is_media(*kind, prefix));
+                        self.media_count += u32::from(self.frames.is_playable(*kind, prefix));
                         self.state = FlvParseState::Skip(4);
                     }
                 }
@@ -151,6 +153,8 @@ mod tests {
         let stream = [
             &HEADER[..],
             &build_tag(18, b"onMetaData"),
+            &build_tag(8, &[0xAF, 0]),
+            &build_tag(9, &[0x17, 0]),
             &build_tag(8, &[0xAF, 1, 2]),
             &build_tag(9, &[0x17, 1, 0, 0]),
         ]
@@ -172,12 +176,8 @@ mod tests {
             build_tag(9, &[]),
         ];
         assert_eq!(count_media_tags(&[&HEADER[..], &tags.concat()].concat(), 5), Ok(0));
-        // MP3 and Sorenson have no configuration, so their second byte is media data.
-        let old = [
-            build_tag(8, &[0x2F, 0, 0]),
-            build_tag(9, &[0x22, 0, 0]),
-            build_tag(9, &[0x91, b'h', b'v', b'c', b'1']),
-        ];
+        // MP3, Sorenson and VP9 need no configuration.
+        let old = [build_tag(8, &[0x2F, 0, 0]), build_tag(9, &[0x22, 0, 0]), build_tag(9, b"\x91vp09")];
         assert_eq!(count_media_tags(&[&HEADER[..], &old.concat()].concat(), 5), Ok(3));
     }
 

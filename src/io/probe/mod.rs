@@ -9,10 +9,11 @@
 //!     http      one request through http/client (HTTP/1.1 or HTTP/2); http/body and http/load read the response;
 //!               http/counter_rate turns a counter into a load
 //!     rtmp      handshake, then `connect` -> `_result` (rtmp/amf, rtmp/chunk); rtmp/play waits for media; rtmp/publish sends test_frame
-//!     hls       fetches a playlist or its first variant (hls/playlist, uri_reference), and checks that it advances (hls/position);
+//!     hls       fetches a playlist or its first variant (hls/playlist, uri_reference) for the stream monitor;
 //!               hls/segments identifies its newest segments, and hls/media requests them; hls/session keeps a viewer's state,
 //!               and http/keep_alive a probe's connection
 //!     flv       plays a stream until media tags arrive (flv_tags)
+//!     playback  the wait for media of rtmp/play and flv; media_frames recognizes the frames that a player can decode
 //!     webrtc    whip sends OPTIONS, or an offer (sdp) and one connectivity check (ice); stun sends a binding request
 //!     grpc      calls the health service
 //!     srt       induction, and a conclusion for a stream; srt/publish sends test_frame; srt/crypto encrypts it
@@ -41,9 +42,11 @@ mod grpc;
 mod hls;
 mod http;
 mod icmp;
+mod media_frames;
 mod ordered_resolver;
 pub mod parent_ds;
 mod perfdata;
+mod playback;
 pub(crate) mod resolve;
 mod rtmp;
 pub mod runner;
@@ -76,6 +79,7 @@ use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::check::{CheckKind, CheckSecrets, RtmpCheck};
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::stalls::LONG_STALL;
+use steerdns_core::health::stream::ObservedTarget;
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::ProbeResult;
 
@@ -102,6 +106,10 @@ impl ProbeContext<'_> {
         &self.spec.check.secrets
     }
 
+    fn observed_target(&self) -> ObservedTarget<'_> {
+        ObservedTarget { spec: self.spec, status: *lock_ignore_poison(&self.target_state.prior_status) }
+    }
+
     /// Opens a TCP connection to the probed address, and sends the PROXY protocol header if the health check
     /// uses one.
     async fn connect(&self) -> Result<TcpStream, ProbeError> {
@@ -119,7 +127,7 @@ impl ProbeContext<'_> {
 /// extends it.
 ///
 /// Dropping the future cancels the probe. Only `target_state` remains, plus, for a few seconds, the
-/// background tasks that end a WHIP, SRT or RTMP session or resolve the target's name.
+/// background tasks that end a WHIP, SRT or RTMP session, wait for a keyframe or resolve the target's name.
 pub async fn run_probe(
     spec: &ProbeSpec,
     check_state: &SharedCheckState,
@@ -194,6 +202,7 @@ async fn run_until_result(
         Err(ProbeError::Target(cause)) => ProbeResult::Failed(cause),
         Err(ProbeError::Local(message)) => ProbeResult::Local(message),
         Err(ProbeError::NoRoute(message)) => ProbeResult::NoRoute(message),
+        Err(ProbeError::Undecided) => ProbeResult::Interrupted,
     };
     ProbeOutput { result: probe_result, details, pending_load, address_count }
 }
@@ -284,7 +293,7 @@ async fn probe_rtmp(
             let name = probe.target_state.next_stream_suffix()?.stream_name(name);
             rtmp::publish::publish_stream(session, &secrets.substitute_key(&name), deadline).await
         }
-        (None, Some(name)) => rtmp::play::play_stream(session, &secrets.substitute_key(name), deadline).await,
+        (None, Some(name)) => rtmp::play::play_stream(probe, session, &secrets.substitute_key(name)).await,
         (None, None) => Ok(()),
     }
 }

@@ -178,8 +178,10 @@ struct ChannelClosedError;
 impl ProbeRunner {
     /// Switches to a new list. Reuses the state of unchanged checks, and drops the state of removed targets.
     fn load_targets(&mut self, list: &ProbeList) -> PendingWork {
+        let now = self.record_heartbeat();
         let mut old = std::mem::take(&mut self.check_states);
-        for spec in list.targets.iter().map(|entry| &entry.spec) {
+        for entry in &list.targets {
+            let spec = &entry.spec;
             let key = &spec.check.key;
             if !self.check_states.contains_key(key) {
                 let check_state = match old.remove(key) {
@@ -192,6 +194,7 @@ impl ProbeRunner {
                 };
                 self.check_states.insert(key.clone(), (spec.check.clone(), check_state));
             }
+            self.check_states[key].1.lock_stream_monitor().add_target(entry, now);
         }
         let mut work = PendingWork::default();
         let now = self.record_heartbeat();
@@ -398,6 +401,7 @@ impl ProbeRunner {
             Arc::new(state)
         };
         let target_state = self.target_states.entry(probe.target).or_insert_with(new_state).clone();
+        target_state.set_prior_status(self.scheduler.prior_status(probe));
         let permit = Arc::clone(&self.start_permits).try_acquire_owned();
         let task = self.tasks.spawn(async move {
             drop(permit);

@@ -13,7 +13,7 @@ use crate::alerts::alert_conditions::config_files;
 use crate::support::sim_server::SimServer;
 
 const CLUSTERS: &str = r#"
-check.edge = { kind = "hls", path = "/monitor.m3u8", segments = true, interval = "500ms", timeout = "2200ms" }
+check.edge = { kind = "hls", path = "/monitor.m3u8", interval = "500ms", timeout = "2200ms" }
 cluster.sin = { place = "sin", check = "edge", node.sin-1 = ["192.0.2.11"] }
 [policy.everywhere]
 "#;
@@ -25,7 +25,7 @@ fn run_node(latency_ms: impl Fn(u64) -> u64) -> (Vec<(u64, Verdict)>, bool) {
 }
 
 fn run_http_node(latency_ms: impl Fn(u64) -> u64) -> (Vec<(u64, Verdict)>, bool) {
-    run_check(&CLUSTERS.replace("\"hls\"", "\"http\"").replace("segments = true, ", ""), latency_ms)
+    run_check(&CLUSTERS.replace("\"hls\"", "\"http\""), latency_ms)
 }
 
 fn run_check(clusters: &str, latency_ms: impl Fn(u64) -> u64) -> (Vec<(u64, Verdict)>, bool) {

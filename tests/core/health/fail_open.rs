@@ -115,6 +115,27 @@ fn crashed_nodes_do_not_outvote_a_shared_server_error() {
 }
 
 #[test]
+fn large_dead_site_loses_its_clients_only_if_the_stream_has_stopped_elsewhere() {
+    let nodes: String = (11..19).map(|host| format!("node.sin-{host} = ['192.0.2.{host}']\n")).collect();
+    let mut files = config_files(&format!(
+        "check.edge = {{ kind = 'hls', path = '/monitor.m3u8' }}\n\
+         [cluster.sin]\nplace = 'sin'\ncheck = 'edge'\n{nodes}\
+         [cluster.fra]\nplace = 'fra'\ncheck = 'edge'\nnode.fra-1 = ['192.0.2.21']\n"
+    ));
+    let service =
+        "expose = 'clusters'\n[service.play]\nbackup = 'backup'\nrule = [{ only = ['sin', 'fra'] }]\n";
+    files.insert("zones/live.example.com.toml", service);
+
+    for (cause, has_moved) in [("playlist", true), ("404", true), ("403", false)] {
+        let mut sim = SimServer::start(&files).unwrap();
+        sim.bring_all_up();
+        fail(&mut sim, "sin", "connect", 5);
+        fail(&mut sim, "fra", cause, 5);
+        assert_eq!(answer(&sim) == FRANKFURT, has_moved, "{cause}");
+    }
+}
+
+#[test]
 fn single_results_change_nothing() {
     for (usual, rare, expected) in
         [("playlist", "connect", &SINGAPORE[..]), ("connect", "playlist", &FRANKFURT)]

@@ -261,8 +261,10 @@ fn edge_without_media_goes_down_within_the_detection_bound() {
 
 #[test]
 fn frozen_edge_whose_stream_starts_at_once_is_suspect_early() {
-    let edge = Edge { keyframe_ms: 20, fault: Some((Fault::Frozen, LEARNING_MS)), ..Edge::new(0, 4) };
-    let changes = run_edge(&start_server(RTMP), edge, LEARNING_MS + 1300);
+    // Until then, the check allows for a keyframe that its first probes did not wait for.
+    const FAULT_MS: u64 = 125_000;
+    let edge = Edge { keyframe_ms: 20, fault: Some((Fault::Frozen, FAULT_MS)), ..Edge::new(0, 4) };
+    let changes = run_edge(&start_server(RTMP), edge, FAULT_MS + 1300);
     assert!(matches!(changes[..], [(_, Verdict::Up), (_, Verdict::Suspect { .. })]), "{changes:?}");
 }
 

@@ -12,3 +12,4 @@ mod partly_failing;
 mod probe_grid;
 pub(crate) mod probe_properties;
 mod segment_mismatch;
+mod stream_simulation;

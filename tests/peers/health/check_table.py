@@ -116,6 +116,7 @@ HEALTHY = (
     Node("cookie-session", start_session("", SET_COOKIE) + require_session("$cookie_id")),
     Node("variables", segment_suffix=".{$type}", playlist_tags=DEFINE_TAG),
     Node("fmp4", segment_suffix=".mp4", playlist_tags=MAP_TAG),
+    Node("one-missing-segment", f"location ~ /{int(time.monotonic()) // SEGMENT_SECS + 20}.ts$ {{ return 404; }}"),
     Node("bursts", position=lambda now: now - now % (2 * SEGMENT_SECS)),
     Node("constant-delay", position=lambda now: now - 30),
     Node("catches-up", position=lambda now: now - now % 20 if now % 20 < 3 else now),
@@ -185,7 +186,8 @@ def start_nginx(network: Network, node: Node, listen: str) -> Daemon:
     (home / "monitor").mkdir(parents=True)
     (home / "monitor/index.m3u8").write_text("#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=1\nmedia.m3u8\n")
     (home / "segment").write_bytes(b"G" * 500_000)
-    (home / "monitor.flv").write_bytes(FLV_HEADER + encode_flv_tag(18, bytes(2200)) + encode_flv_tag(9, b"\x17\x01\0\0\0"))
+    video = encode_flv_tag(9, b"\x17\0\0\0\0") + encode_flv_tag(9, b"\x17\x01\0\0\0")
+    (home / "monitor.flv").write_bytes(FLV_HEADER + encode_flv_tag(18, bytes(2180)) + video)
     temporary = "".join(f"{kind}_temp_path temp; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (home / "nginx.conf").write_text(f"""daemon off; master_process off; user root; pid pid; events {{}}
         http {{ access_log off; {temporary} proxy_cache_path cache keys_zone=hls:1m;

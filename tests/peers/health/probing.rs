@@ -28,7 +28,8 @@ use crate::support::probing::{
 use crate::support::programs::{ChildProcess, are_installed};
 use crate::support::web::default_http_check;
 
-const MEDIA_TIMEOUT: &str = "media: no response within 400 ms; the stream has stopped, or its keyframes are further apart than `timeout`";
+const MEDIA_TIMEOUT: &str =
+    "media: no response within 400 ms; the stream has stopped, or its keyframes are over 10 s apart";
 
 const ZONE: &str = "$TTL 60\n@ SOA ns1 host 1 3600 600 86400 60\n NS ns1\nns1 A 192.0.2.1\nwww A 192.0.2.1\n\
                     www A 192.0.2.2\nalias CNAME www\n";

@@ -65,8 +65,12 @@ async fn encoder_publishes_to_an_address_from_httpdns() {
     args.pop();
     args.extend(tail.split_whitespace().map(String::from));
     let _encoder = ChildProcess::from_argv(args);
-    let stream =
-        HlsCheck { resource: http_resource("/hls/KEY.m3u8"), live: true, max_age: None, segments: false };
+    let stream = HlsCheck {
+        resource: http_resource("/hls/KEY.m3u8"),
+        live: true,
+        max_age: None,
+        segments: Some(false),
+    };
     probe_until(
         &TestProber::new(CheckKind::Hls(stream), http).with_timeout(Duration::from_secs(2)),
         is_success,
@@ -78,7 +82,7 @@ async fn encoder_publishes_to_an_address_from_httpdns() {
 async fn hls_probe_of_nginx_succeeds_only_while_a_publisher_is_active() {
     let Some((_nginx, rtmp, http)) = start_hls_nginx().await else { return };
     let hls = |live| HlsCheck {
-        segments: true,
+        segments: Some(true),
         resource: http_resource("/hls/show.m3u8"),
         live,
         max_age: Some(Duration::from_secs(8)),

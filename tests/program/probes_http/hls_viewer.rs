@@ -17,6 +17,10 @@ use tokio::net::TcpListener;
 use crate::support::web::{BufferedRequest, TestProber, ok_response, start_web_server, status_response};
 
 fn hls_check(segments: bool) -> CheckKind {
+    check_with_segments(Some(segments))
+}
+
+fn check_with_segments(segments: Option<bool>) -> CheckKind {
     let resource = HttpResource { path: "/a.m3u8".into(), host: None, headers: Vec::new(), tls: None };
     CheckKind::Hls(HlsCheck { resource, live: true, max_age: None, segments })
 }
@@ -43,6 +47,8 @@ async fn start_segment_server() -> (SocketAddr, Arc<Mutex<String>>) {
                 "/ok.ts" => ok_response(vec![0x47; 100_000]),
                 "/empty.ts" => ok_response(""),
                 "/page.ts" => ok_response("<!DOCTYPE html>"),
+                "/private.ts" => status_response(403, ""),
+                "/short.mp4" if request.headers()["range"] == "bytes=0-63" => ok_response(vec![0; 64]),
                 "/hung.ts" => std::future::pending().await,
                 _ => status_response(404, ""),
             }
@@ -53,22 +59,25 @@ async fn start_segment_server() -> (SocketAddr, Arc<Mutex<String>>) {
 }
 
 #[tokio::test]
-async fn each_new_segment_must_arrive() {
+async fn each_new_segment_must_arrive_after_one_has_been_excused() {
     let (addr, listed) = start_segment_server().await;
     let (prober, unchecked) =
         (TestProber::new(hls_check(true), addr), TestProber::new(hls_check(false), addr));
     let missing = "status: 404 for `/gone.ts`";
-    let steps: [(&[&str], &str); 10] = [
+    let steps: [(&[&str], &str); 12] = [
         (&["gone.ts", "ok.ts"], "succeeded"),
         (&["ok.ts"], "succeeded"),
+        (&["gone.ts", "ok.ts"], "succeeded"),
         (&["gone.ts", "ok.ts"], missing),
         (&[], missing),
         (&["ok.ts", "ok.ts", "#EXT-X-GAP\ngone.ts"], "succeeded"),
         (&[], "succeeded"),
-        (&["empty.ts"], "media: segment `/empty.ts` is empty"),
+        (&["empty.ts", "ok.ts"], "media: segment `/empty.ts` is empty"),
         (&["ok.ts", "ok.ts", "page.ts"], "succeeded"),
         (&[], "succeeded"),
-        (&[], "media: segment `/page.ts` is an HTML page"),
+        // The newest segment may still be on its way.
+        (&[], "succeeded"),
+        (&["ok.ts"], "media: segment `/page.ts` is an HTML page"),
     ];
     let mut segments = Vec::new();
     for (added, expected) in steps {
@@ -83,6 +92,28 @@ async fn each_new_segment_must_arrive() {
     let (result, details) = prober.probe().await;
     assert_eq!(result, "succeeded");
     assert!(details.iter().any(|detail| matches!(detail, ProbeDetail::Warning(Some(_)))), "{details:?}");
+}
+
+#[tokio::test]
+async fn segments_are_checked_by_default_unless_they_have_always_needed_a_token() {
+    let (addr, listed) = start_segment_server().await;
+    let denied = "status: 403 for `/private.ts`";
+    let cases: [(_, &[&str], _); 5] = [
+        (None, &["gone.ts"], "status: 404 for `/gone.ts`"),
+        (None, &["#EXT-X-MAP:URI=\"short.mp4\"\nok.ts"], "succeeded"),
+        (None, &["private.ts"], "succeeded"),
+        (None, &["ok.ts", "private.ts"], denied),
+        (Some(true), &["private.ts"], denied),
+    ];
+    for (segments, successive_names, expected) in cases {
+        let prober = TestProber::new(check_with_segments(segments), addr);
+        let mut result = String::new();
+        for name in successive_names {
+            *listed.lock().unwrap() = playlist(&[name]);
+            result = prober.probe_result().await;
+        }
+        assert_eq!(result, expected, "{segments:?}, {successive_names:?}");
+    }
 }
 
 #[tokio::test]
@@ -190,8 +221,8 @@ async fn new_segment_may_time_out_once_the_node_has_delivered_one() {
         (&["hung.ts"], "Local("),
         (&["ok.ts"], "succeeded"),
         (&["ok.ts", "hung.ts"], "succeeded"),
-        (&["ok.ts", "gone.ts", "ok.ts"], "status: 404"),
-        (&["ok.ts", "hung.ts"], "Local("),
+        (&["ok.ts", "gone.ts", "gone.ts", "ok.ts"], "status: 404"),
+        (&["ok.ts", "ok.ts", "hung.ts"], "Local("),
     ];
     for (segments, expected) in steps {
         *listed.lock().unwrap() = playlist(segments);

@@ -23,7 +23,7 @@ use crate::support::web::{
 };
 
 fn live_hls(path: &str) -> HlsCheck {
-    HlsCheck { resource: http_resource(path), live: true, max_age: None, segments: false }
+    HlsCheck { resource: http_resource(path), live: true, max_age: None, segments: Some(false) }
 }
 
 /// Returns a media playlist of three one-second segments, starting at `sequence`.
@@ -44,6 +44,8 @@ async fn spawn_text_server(text: &Arc<Mutex<String>>) -> SocketAddr {
 
 #[tokio::test]
 async fn stalled_playlist_fails_after_max_age_and_recovers_with_the_next_segment() {
+    // `max_age` would be raised for longer segments.
+    let media_playlist = |sequence| media_playlist(sequence).replace("1.0,", "0.1,");
     let text = Arc::new(Mutex::new(media_playlist(7)));
     let addr = spawn_text_server(&text).await;
     let config = HlsCheck { max_age: Some(Duration::from_millis(300)), ..live_hls("/live.m3u8") };
@@ -169,7 +171,8 @@ async fn a_configured_path_is_percent_encoded() {
     })
     .await;
     let path = "path = '/é a%20b?c=\"d\"'";
-    let cases = ["http", "whip", "hls"].map(|kind| CheckCase::expect_up(kind, path, addr));
+    let cases = [("http", ""), ("whip", ""), ("hls", "live = false\nsegments = false")]
+        .map(|(kind, keys)| CheckCase::expect_up(kind, &format!("{path}\n{keys}"), addr));
     let fixture = ServerFixture::new();
     write_cases(&fixture, &cases);
     wait_for_cases(&fixture.start_server(), &cases);
@@ -215,6 +218,30 @@ async fn cross_host_and_endless_redirects_are_reported() {
         probe_once(CheckKind::Hls(live_hls("/live.m3u8")), addr).await,
         "status: more than 5 redirects (last target: `/again.m3u8`)"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redirect_is_followed_to_the_hostname_of_the_same_node() {
+    let addr = start_web_server(None, |request: BufferedRequest| async move {
+        match request.headers()["host"].to_str().unwrap() {
+            "a.sin.live.example.com" => ok_response(media_playlist(1)),
+            _ => redirect_response("http://a.sin.live.example.com/live.m3u8"),
+        }
+    })
+    .await;
+    let clusters = format!(
+        "check.edge = {{ kind = 'hls', path = '/live.m3u8', host = 'play.live.example.com' }}\n\
+         [cluster.sin]\nplace = 'sin'\ncheck = 'edge'\n\
+         node.a = {{ addresses = ['192.0.2.11'], probe = ['{addr}'] }}\n\
+         node.b = {{ addresses = ['192.0.2.12'], probe = ['{addr}'] }}\n"
+    );
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/clusters.toml", &clusters);
+    fixture.write_file("zones/live.example.com.toml", "expose = 'nodes'\n[service.play]\n");
+
+    let nodes = fixture.start_warm_server().cli_stdout(&["nodes"]);
+    let refused: Vec<&str> = nodes.lines().filter(|line| line.contains("cannot follow 302")).collect();
+    assert!(matches!(refused[..], [line] if line.contains("192.0.2.12")), "{nodes}");
 }
 
 #[tokio::test]
@@ -281,7 +308,7 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
             spawn_streaming_server(&[], false).await,
             1,
             "media: received status 200 but no body within 2000 ms; the stream has stopped, or its \
-             keyframes are further apart than `timeout`",
+             keyframes are over 10 s apart",
         ),
         (
             spawn_streaming_server(&[], true).await,
@@ -292,19 +319,24 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
             spawn_streaming_server(&FLV_HEADER[..5], false).await,
             1,
             "media: received only part of the FLV header within 2000 ms; the stream has stopped, or its \
-             keyframes are further apart than `timeout`",
+             keyframes are over 10 s apart",
         ),
         (
             spawn_streaming_server(&[FLV_HEADER, AVC_CONFIG_TAG].concat(), false).await,
             1,
             "media: received an FLV header but no audio or video within 2000 ms; the stream has stopped, or its \
-             keyframes are further apart than `timeout`",
+             keyframes are over 10 s apart",
         ),
         (
             spawn_streaming_server(&one_frame, false).await,
             3,
             "media: received only 1 of 3 audio or video tags within 2000 ms; the stream has stopped, or its \
-             keyframes are further apart than `timeout`",
+             keyframes are over 10 s apart",
+        ),
+        (
+            spawn_streaming_server(&[FLV_HEADER, KEY_FRAME_TAG].concat(), true).await,
+            1,
+            "media: received frames without their decoder configuration (sequence header)",
         ),
         (
             spawn_streaming_server(b"<html>", true).await,
@@ -326,7 +358,7 @@ async fn flv_probe_requires_media_and_reports_what_is_missing() {
 #[tokio::test]
 async fn flv_probe_leaves_an_endless_stream_after_enough_tags() {
     let addr = start_web_server(None, |_| async {
-        let endless: Vec<u8> = [FLV_HEADER, &KEY_FRAME_TAG.repeat(100_000)].concat();
+        let endless: Vec<u8> = [FLV_HEADER, AVC_CONFIG_TAG, &KEY_FRAME_TAG.repeat(100_000)].concat();
         Response::new(Full::new(Bytes::from(endless)))
     })
     .await;

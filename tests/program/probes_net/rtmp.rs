@@ -9,7 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::probing::{EXPIRING_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, probe_once, rtmp_play_check};
 
-const MEDIA_TIMEOUT: &str = "media: no response within 2000 ms; the stream has stopped, or its keyframes are further apart than `timeout`";
+const MEDIA_TIMEOUT: &str =
+    "media: no response within 2000 ms; the stream has stopped, or its keyframes are over 10 s apart";
 
 /// Encodes an AMF0 command as one chunk: name, transaction ID, null, then the bytes in `rest`.
 pub(super) fn encode_command(name: &str, transaction: f64, rest: &[u8]) -> Vec<u8> {
@@ -84,7 +85,7 @@ async fn read_until_command(stream: &mut TcpStream, command_name: &str) -> bool 
 async fn a_stream_is_live_when_audio_or_video_arrives() {
     let start = || encode_on_status("status", "NetStream.Play.Start");
     let metadata = encode_message(18, b"\x02\x00\x0aonMetaData");
-    let codec_config = encode_message(9, &[0x17, 0, 0, 0, 0]);
+    let codec_config = [encode_message(9, &[0x17, 0, 0, 0, 0]), encode_message(8, &[0xAF, 0, 0x12])].concat();
     let audio = encode_message(8, &[0xAF, 1, 0x21]);
     let aggregate = encode_message(22, &[8, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0xAF, 1, 0x21, 0, 0, 0, 14]);
     // The first bytes of a 16 MiB frame are enough.
@@ -112,6 +113,11 @@ async fn a_stream_without_media_fails() {
     let cases = [
         (start.clone(), true, MEDIA_TIMEOUT),
         ([start.clone(), metadata.clone(), codec_config].concat(), true, MEDIA_TIMEOUT),
+        (
+            [start.clone(), encode_message(9, &[0x17, 1, 0])].concat(),
+            false,
+            "media: received frames without their decoder configuration (sequence header)",
+        ),
         (error, true, "media: `play` rejected: NetStream.Play.StreamNotFound"),
         (start, false, "media: connection closed after `play`"),
         (metadata.repeat(5000), true, "media: no audio or video after reading 64 KiB"),

@@ -29,7 +29,9 @@ pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath
         let diagnostic = Diagnostic::error(value.key_span, "`max_age` has no effect with `live = false`");
         table.report(diagnostic.with_hint("remove `max_age`, or set `live = true`"));
     }
-    HlsCheck { resource, live, max_age, segments: table.take_bool("segments") }
+    let is_explicit = table.peek("segments").is_some();
+    let segments = is_explicit.then_some(table.take_bool("segments"));
+    HlsCheck { resource, live, max_age, segments }
 }
 
 pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> FlvCheck {

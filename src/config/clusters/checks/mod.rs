@@ -149,6 +149,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
         proxy_protocol,
         secrets: CheckSecrets::default(),
         request_digest: 0,
+        node_zones: Vec::new(),
     };
     table.finish();
     Some(RawCheck { key, check, roots, secrets, composite, explicit_timing })

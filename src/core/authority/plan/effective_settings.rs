@@ -74,7 +74,10 @@ impl EffectiveSettings {
     /// Digests what the probes of a health check request and expect.
     pub fn request_digest(&self, check: &str) -> u64 {
         let settings = self.0.get(&(SettingsSection::Checks, check.to_owned())).into_iter().flatten();
-        let request = settings.filter(|(key, _)| !TIMING_KEYS.contains(&key.as_str()));
+        // 0.6.0 omits `segments = false`, and would ignore the votes of a peer that includes it.
+        let request = settings.filter(|(key, setting)| {
+            !TIMING_KEYS.contains(&key.as_str()) && (*key != "segments" || setting.items != ["false"])
+        });
         stable_digest([request.filter_map(format_for_fleet).collect::<String>().as_bytes()])
     }
 }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Health status, hold-down, slow start | the address and its probe, in the health table |
 //! | Overrides | the node or cluster, in the override store |
-//! | Manual failback, client limits | the pool, here |
+//! | Manual failback, client limits | the pool, here. A limit ends if the probes change. |
 //! | Inventory nodes | the cluster, in `topology::succession` |
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,8 +14,9 @@ use super::Publisher;
 use super::admission::{AdmissionKey, Admissions};
 use crate::authority::plan::{Plan, PoolKind};
 use crate::dns::wire::name::Name;
+use crate::health::check::{HealthCheck, leaf_checks};
 use crate::health::failback::PoolName;
-use crate::topology::cluster::{ClusterId, IpFamily};
+use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 use crate::topology::succession::ClusterSuccession;
 
 /// For each pool of a new plan, the old pools whose clients it takes over.
@@ -28,7 +29,8 @@ impl Publisher {
         let predecessors = find_pool_predecessors(&self.plan, plan, &clusters);
 
         self.changes.failbacks_changed |= self.failbacks.rename_pools(&predecessors);
-        self.admissions = rename_admissions(&self.admissions, &predecessors);
+        self.admissions =
+            rename_admissions(&self.admissions, &keep_same_probes(&self.plan, plan, predecessors));
 
         let was_held_back = |id: &ClusterId| {
             clusters
@@ -41,36 +43,42 @@ impl Publisher {
 
     /// Returns remarks for the reply to a reload, about the manual failbacks and client limits that end with `plan`.
     pub fn describe_lost_pool_state(&self, plan: &Plan) -> Vec<String> {
-        let waiting = self.failbacks.failed_pools();
-        let mut states: Vec<_> = waiting.map(|pool| (pool.clone(), "wait for manual failback")).collect();
+        let mut limited = Vec::new();
         for (cluster, pools) in &self.admissions {
             for (key, _) in pools.iter().filter(|(_, admission)| admission.bounds().is_limited) {
-                let pool = PoolName {
+                limited.push(PoolName {
                     cluster: Arc::clone(cluster),
                     check: Arc::clone(&key.check),
                     family: key.family,
-                };
-                states.push((pool, "client limit"));
+                });
             }
         }
-
-        // `plan` does not have the clusters of dynamic zones yet.
-        let old = &self.plan.inventory;
-        states.retain(|(pool, _)| {
-            old.find_id(&pool.cluster).is_some_and(|id| old.cluster(id).writer.is_none())
-        });
-        if states.is_empty() {
+        let waiting: Vec<PoolName> = self.failbacks.failed_pools().cloned().collect();
+        if waiting.is_empty() && limited.is_empty() {
             return Vec::new();
         }
 
-        let clusters = ClusterSuccession::new(old, &plan.inventory);
-        let continued: BTreeSet<PoolName> =
-            find_pool_predecessors(&self.plan, plan, &clusters).into_values().flatten().collect();
-        let lost = states.iter().filter(|(pool, _)| !continued.contains(pool));
-        let remarks = lost.map(|(pool, state)| {
-            format!("ended the {state} of cluster {} under check {}", pool.cluster, pool.check)
-        });
-        BTreeSet::from_iter(remarks).into_iter().collect()
+        let old = &self.plan.inventory;
+        let predecessors =
+            find_pool_predecessors(&self.plan, plan, &ClusterSuccession::new(old, &plan.inventory));
+        let with_same_probes = keep_same_probes(&self.plan, plan, predecessors.clone());
+
+        let mut remarks = BTreeSet::new();
+        for (state, pools, predecessors) in
+            [("wait for manual failback", waiting, predecessors), ("client limit", limited, with_same_probes)]
+        {
+            let continued: BTreeSet<PoolName> = predecessors.into_values().flatten().collect();
+            for pool in pools.iter().filter(|pool| !continued.contains(pool)) {
+                // `plan` does not have the clusters of dynamic zones yet.
+                if old.find_id(&pool.cluster).is_some_and(|id| old.cluster(id).writer.is_none()) {
+                    remarks.insert(format!(
+                        "ended the {state} of cluster {} under check {}",
+                        pool.cluster, pool.check
+                    ));
+                }
+            }
+        }
+        remarks.into_iter().collect()
     }
 }
 
@@ -101,6 +109,34 @@ fn find_pool_predecessors(old: &Plan, new: &Plan, clusters: &ClusterSuccession) 
         }
     }
     predecessors
+}
+
+/// Drops each predecessor whose check sent a probe that the new check does not. That probe may have been the cause of the
+/// pool's client limit, instead of an overload.
+fn keep_same_probes(old: &Plan, new: &Plan, mut predecessors: PoolPredecessors) -> PoolPredecessors {
+    let old_probes = list_probes(old);
+    let new_probes = list_probes(new);
+    for (pool, old_pools) in &mut predecessors {
+        let is_kept = |probe: &&HealthCheck| {
+            new_probes[&pool.check].iter().any(|new| {
+                new.kind == probe.kind && new.port == probe.port && new.proxy_protocol == probe.proxy_protocol
+            })
+        };
+        old_pools.retain(|old_pool| {
+            old_probes.get(&old_pool.check).is_some_and(|probes| probes.iter().all(is_kept))
+        });
+    }
+    predecessors
+}
+
+/// Maps the key of each check to the check itself or, if it is a composite check, to its components.
+fn list_probes(plan: &Plan) -> HashMap<Arc<str>, Vec<&HealthCheck>> {
+    let mut probes = HashMap::new();
+    for (check, id) in plan.checks.iter().zip((0..).map(CheckId)) {
+        let leaves = leaf_checks(&plan.checks, id).into_iter().map(|leaf| &*plan.checks[usize::from(leaf.0)]);
+        probes.insert(Arc::clone(&check.key), leaves.collect());
+    }
+    probes
 }
 
 /// Maps each added check to the removed one that probed in the same way, if there is exactly one.

@@ -174,6 +174,11 @@ impl CheckKind {
         self.properties().plays_stream
     }
 
+    /// Returns whether the check depends on a source that keeps publishing a stream.
+    pub(crate) fn checks_stream(&self) -> bool {
+        self.plays_stream() || matches!(self, CheckKind::Hls(hls) if hls.live)
+    }
+
     pub(crate) fn is_session_based(&self) -> bool {
         self.properties().transport == CheckTransport::Session
     }

@@ -31,6 +31,7 @@ use super::isolation_detector::{IsolationConfig, IsolationDetector};
 use super::probe_timer::{ProbeTimer, START_GRID, TimerAction, next_scheduled_start};
 use super::reprobe_budget::ReprobeBudget;
 use super::state_machine::{VerdictTracker, VerdictTransition};
+use super::stream::PriorStatus;
 use super::target::{ProbeSpec, ProbeTarget, TargetKey, carry_over_state};
 use super::target_status::TargetVerdict;
 use super::verdict::{ProbeResult, TimedProbeResult, Verdict};
@@ -240,6 +241,11 @@ impl ProbeScheduler {
     /// Returns `None` if `spec` is not being probed.
     pub fn tracker(&self, spec: &ProbeSpec) -> Option<&VerdictTracker> {
         Some(self.targets.get(self.by_key.get(&spec.key)?)?.timer.tracker())
+    }
+
+    /// Returns the status that the [stream](super::stream) rules need for the target of `probe`.
+    pub fn prior_status(&self, probe: ProbeId) -> PriorStatus {
+        self.targets.get(&probe.target).map(ScheduledTarget::prior_status).unwrap_or_default()
     }
 
     /// Returns when to call [`ProbeScheduler::tick`] next, unless a probe completes earlier. Returns `None`

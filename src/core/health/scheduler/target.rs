@@ -7,6 +7,7 @@ use super::wakeups::Wakeup;
 use crate::health::check::CheckKind;
 use crate::health::probe_timer::ProbeTimer;
 use crate::health::reprobe_budget::ReprobeBudget;
+use crate::health::stream::PriorStatus;
 use crate::health::target::ProbeSpec;
 use crate::health::target_status::{MAX_VERDICT_AGE, TargetVerdict};
 use crate::health::unprobeable::Connectivity;
@@ -81,6 +82,18 @@ impl ScheduledTarget {
             (Verdict::Down, None, _) if lacks_family && tracker.is_local_fault() => Verdict::Up,
             (Verdict::Unknown, None, Some((provisional, _))) => provisional,
             (tracked, ..) => tracked,
+        }
+    }
+
+    pub(super) fn prior_status(&self) -> PriorStatus {
+        let tracker = self.timer.tracker();
+        match (tracker.raw_verdict().verdict, self.effective_verdict()) {
+            (Verdict::Up | Verdict::Suspect { .. }, _) => PriorStatus::Up,
+            _ if tracker.is_starting() => PriorStatus::New,
+            (_, Verdict::Down) => PriorStatus::Down,
+            (Verdict::Unknown, _) => PriorStatus::New,
+            // This server's own network is to blame for the failures.
+            (Verdict::Down, _) => PriorStatus::Up,
         }
     }
 

@@ -29,7 +29,7 @@ impl HealthTable {
     /// ([`ProbeSpec::has_same_probe`](crate::health::target::ProbeSpec::has_same_probe)), even if its node, cluster
     /// or check was renamed. If an address is now probed differently, responses use the verdict of the check that
     /// was replaced until probes produce a new one. An added check starts from the address's best verdict, because a
-    /// wrong "up" is corrected quickly. All other targets are unknown.
+    /// wrong "up" is corrected quickly. All other targets are unknown, unless their stream has stopped everywhere.
     pub fn rebuild_for_targets(&self, targets: Vec<ProbeTarget>, now: Instant) -> HealthTable {
         let old_keys =
             self.entries.iter().map(|entry| (&entry.target.spec.key, entry.first_success.has_been_up()));
@@ -41,6 +41,8 @@ impl HealthTable {
         for id in self.target_ids().filter(|id| self.up_or_down(*id).is_some()) {
             by_address.entry(self.target(id).spec.key.address).or_default().push(id);
         }
+
+        let stopped_streams = self.find_stopped_streams();
 
         let mut table = HealthTable::default();
         for (target, old_id) in targets.into_iter().zip(old_ids) {
@@ -66,10 +68,33 @@ impl HealthTable {
             let mut entry = HealthTableEntry::unknown(target, FirstSuccess::from_history(has_been_up), now);
             if let Some((relation, old)) = predecessor {
                 entry.inherit_status(old, relation);
+            } else if let Some(stalled) = stopped_streams.get(&*entry.target.spec.key.check)
+                && !entry.was_starting
+            {
+                // An unknown target would get every client, because it is preferred to failing open.
+                entry.status.effective = Verdict::Down;
+                entry.record.copy_symptom(stalled);
             }
             table.push_entry(entry);
         }
         table
+    }
+
+    /// Returns the stream checks that no target passes, each with the record of a target that lacks the stream.
+    fn find_stopped_streams(&self) -> HashMap<&str, &HealthRecord> {
+        let mut stopped = HashMap::new();
+        let mut alive = HashSet::new();
+        for id in self.target_ids() {
+            let HealthTableEntry { target, record, .. } = self.entry(id);
+            match self.up_or_down(id) {
+                _ if !target.spec.check.kind.checks_stream() => {}
+                Some(Verdict::Up) => _ = alive.insert(&*target.spec.key.check),
+                Some(_) if record.may_lack_stream => _ = stopped.insert(&*target.spec.key.check, record),
+                _ => {}
+            }
+        }
+        stopped.retain(|check, _| !alive.contains(check));
+        stopped
     }
 
     /// Returns whether the target has replaced one with another probe, and has no result of its own yet.

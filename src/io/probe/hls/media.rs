@@ -1,8 +1,10 @@
 //! Checks that a node delivers the segments in its HLS playlist.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::playlist::{MediaPlaylist, expand_variables, initialization_uri, playable_segments};
+use hyper::StatusCode;
+
+use super::playlist::{MediaResource, expand_variables, initialization_section, playable_segments};
 use super::session::{FetchOutcome, HlsResponse, HlsSession};
 use crate::probe::ProbeContext;
 use crate::probe::error::ProbeError;
@@ -12,37 +14,19 @@ use crate::probe::http::keep_alive::KeepAliveClient;
 use crate::probe::secret_key::display_uri;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::http_resource::HlsCheck;
+use steerdns_core::health::stream::playlist::MediaPlaylist;
+use steerdns_core::health::stream::segment_cursor::{
+    LIVE_EDGE_SEGMENTS, SegmentDecision, SegmentId, SegmentResponse,
+};
 
-const FIRST_BYTES: usize = 1024;
-/// Players start this far from the end of a playlist (RFC 8216 §6.3.3), so older segments are not requested.
-const LIVE_EDGE_SEGMENTS: u64 = 3;
-/// More than the probes that overlap with one request.
-const MAX_DELIVERIES: usize = 8;
-/// A cache releases its waiting requests within this time. In nginx, each polls the lock every 500 ms.
-const CACHE_RELEASE_TIME: Duration = Duration::from_millis(750);
+/// Every segment and initialization section is longer than this. SRS and ZLMediaKit close the connection if a range ends
+/// beyond the file.
+const FIRST_BYTES: u64 = 64;
 const OTHER_HOST_WARNING: &str = "the HLS segments are on another host, so they are not checked";
 const VARIABLE_WARNING: &str =
     "the HLS segments are not checked, because a variable in their URIs cannot be resolved";
-
-/// The segment that a target's probes request. It advances once the node has delivered that segment.
-#[derive(Debug, Default)]
-pub(crate) struct SegmentCursor {
-    /// The media sequence number, and when it was first requested. A segment that replaces an undelivered one
-    /// inherits that time, or else segments much shorter than the target duration would never be overdue.
-    current: Option<(u64, Instant)>,
-    is_delivered: bool,
-    /// The latest successful requests, oldest first.
-    deliveries: Vec<SegmentDelivery>,
-    /// Whether the node has delivered a segment since its last failed probe.
-    pub(super) is_working: bool,
-}
-
-#[derive(Debug)]
-struct SegmentDelivery {
-    sequence: u64,
-    started: Instant,
-    ended: Instant,
-}
+const TOKEN_WARNING: &str = "the HLS segments are not checked, because the node denies access to them; add a token \
+                             to `headers`, or set `segments = false`";
 
 enum SegmentOutcome {
     /// The first bytes arrived. The rest of the body is unread.
@@ -51,8 +35,8 @@ enum SegmentOutcome {
     Skipped(&'static str),
 }
 
-/// Requests the initialization section and exactly one segment, so that all probes take about the same time. Returns
-/// a warning if either was skipped.
+/// Requests the initialization section and normally exactly one segment, so that all probes take about the same time.
+/// Returns a warning if either was skipped.
 ///
 /// `text` was fetched from `path` and parsed as `media`.
 pub(super) async fn check_segments(
@@ -63,8 +47,8 @@ pub(super) async fn check_segments(
     (text, path, media): (&[u8], &str, &MediaPlaylist),
 ) -> Result<Option<&'static str>, ProbeError> {
     let mut warning = None;
-    if let Some(uri) = initialization_uri(text) {
-        match request_segment(probe, check, client, session, uri, (text, path)).await? {
+    if let Some(section) = initialization_section(text) {
+        match request_segment(probe, check, client, session, section, (text, path)).await? {
             SegmentOutcome::Delivered(connection, body) => {
                 client.drain_and_reuse(connection, body, &probe.deadline).await
             }
@@ -72,88 +56,82 @@ pub(super) async fn check_segments(
         }
     }
 
-    let started = Instant::now();
-    let selected = lock_ignore_poison(&probe.target_state.segment_cursor).select(text, media, started);
-    let Some((uri, sequence, first_requested)) = selected else { return Ok(warning) };
-    let result = request_segment(probe, check, client, session, uri, (text, path)).await;
+    let (mut ids, segments) = list_live_edge(text, media);
+    let cursor = &probe.target_state.segment_cursor;
+    // The cursor spares only the newest segment and one other, so there are at most two retries.
+    loop {
+        let Some(request) = lock_ignore_poison(cursor).select(&ids, media, Instant::now()) else {
+            return Ok(warning);
+        };
+        let result =
+            request_segment(probe, check, client, session, segments[request.index], (text, path)).await;
+        let response = match &result {
+            Ok(SegmentOutcome::Delivered(..)) => SegmentResponse::Delivered,
+            Ok(SegmentOutcome::Skipped(reason)) => {
+                warning = Some(reason);
+                SegmentResponse::Skipped
+            }
+            Err(ProbeError::Target(_)) if probe.deadline.remaining().is_zero() => SegmentResponse::TimedOut,
+            Err(ProbeError::Target(cause)) if cause.may_be_missing_stream() => SegmentResponse::Missing,
+            Err(ProbeError::Target(_)) => SegmentResponse::Failed,
+            Err(_) => return result.map(|_| warning),
+        };
 
-    let mut cursor = lock_ignore_poison(&probe.target_state.segment_cursor);
-    cursor.is_working |= result.is_ok();
-    // An overlapping probe may have advanced the cursor.
-    if cursor.current.is_some_and(|(_, since)| since == first_requested) {
-        cursor.is_delivered = result.is_ok();
-    }
-    if result.is_ok() {
-        if cursor.deliveries.len() == MAX_DELIVERIES {
-            cursor.deliveries.remove(0);
+        let decision = lock_ignore_poison(cursor).record_response(request, response, Instant::now());
+        match decision {
+            SegmentDecision::Pass => return Ok(warning),
+            SegmentDecision::Retry => {}
+            SegmentDecision::RetryOlder => ids.truncate(request.index),
+            SegmentDecision::Undecided => {
+                return Err(ProbeError::Local("waiting for the first HLS segment".into()));
+            }
+            SegmentDecision::Fail => return result.map(|_| warning),
         }
-        cursor.deliveries.push(SegmentDelivery { sequence, started, ended: Instant::now() });
-    }
-
-    // A cache makes requests wait while it fetches a new segment, which players do not need yet. It streams the segment
-    // to the first request, so only the success of a later one shows that this request hung.
-    let was_overtaken = cursor.deliveries.iter().any(|other| {
-        other.sequence == sequence && other.started > started && other.ended.elapsed() > CACHE_RELEASE_TIME
-    });
-    let may_be_filling = probe.deadline.remaining().is_zero()
-        && first_requested.elapsed() < media.target_duration
-        && !was_overtaken;
-    match result {
-        Ok(SegmentOutcome::Delivered(..)) => Ok(warning),
-        Ok(SegmentOutcome::Skipped(reason)) => Ok(Some(reason)),
-        Err(_) if may_be_filling && cursor.is_working => Ok(warning),
-        Err(_) if may_be_filling => Err(ProbeError::Local("waiting for the first HLS segment".into())),
-        Err(error) => Err(error),
     }
 }
 
-impl SegmentCursor {
-    /// Moves to the oldest segment at the live edge that the node has yet to deliver, or else to the newest. Returns
-    /// its URI, its sequence number and when it was first requested.
-    fn select<'t>(
-        &mut self,
-        text: &'t [u8],
-        media: &MediaPlaylist,
-        now: Instant,
-    ) -> Option<(&'t [u8], u64, Instant)> {
-        let live_edge: Vec<(u64, &[u8])> = playable_segments(text)
-            .filter(|(index, _)| index + LIVE_EDGE_SEGMENTS >= media.segments)
-            .map(|(index, uri)| (media.sequence.saturating_add(index), uri))
-            .collect();
-        let due = self
-            .current
-            .map_or(u64::MAX, |(sequence, _)| sequence.saturating_add(u64::from(self.is_delivered)));
-        let (sequence, uri) = *live_edge.iter().find(|(sequence, _)| *sequence >= due).or(live_edge.last())?;
-        let kept = self.current.filter(|(previous, _)| *previous == sequence || !self.is_delivered);
-        let since = kept.map_or(now, |(_, since)| since);
-        self.is_delivered &= kept.is_some();
-        self.current = Some((sequence, since));
-        Some((uri, sequence, since))
-    }
+fn list_live_edge<'t>(text: &'t [u8], media: &MediaPlaylist) -> (Vec<SegmentId>, Vec<MediaResource<'t>>) {
+    let newest = playable_segments(text).filter(|(index, _)| index + LIVE_EDGE_SEGMENTS >= media.segments);
+    newest
+        .map(|(index, segment)| {
+            let byte_offset = segment.range.map_or(0, |range| range.offset);
+            (SegmentId { sequence: media.sequence.saturating_add(index), byte_offset }, segment)
+        })
+        .unzip()
 }
 
-/// `uri` is in the playlist `text`, which was fetched from `base`.
+/// `segment` is in the playlist `text`, which was fetched from `base`.
 async fn request_segment(
     probe: &ProbeContext<'_>,
     check: &HlsCheck,
     client: &mut KeepAliveClient,
     session: &HlsSession,
-    uri: &[u8],
+    segment: MediaResource<'_>,
     (text, base): (&[u8], &str),
 ) -> Result<SegmentOutcome, ProbeError> {
-    let Some(uri) = expand_variables(uri, text) else { return Ok(SegmentOutcome::Skipped(VARIABLE_WARNING)) };
+    let Some(uri) = expand_variables(segment.uri, text) else {
+        return Ok(SegmentOutcome::Skipped(VARIABLE_WARNING));
+    };
     let Ok(path) = client.origin.resolve_uri(&uri, base) else {
         return Ok(SegmentOutcome::Skipped(OTHER_HOST_WARNING));
     };
+
+    let first = segment.range.map_or(0, |range| range.offset);
     let mut headers = check.resource.headers.clone();
-    headers.push(("Range".into(), format!("bytes=0-{}", FIRST_BYTES - 1)));
+    headers.push(("Range".into(), format!("bytes={first}-{}", first.saturating_add(FIRST_BYTES - 1))));
     // Cookies that come with a segment must not make the playlist's path look like that of a session.
     let FetchOutcome::Received(received) =
         session.clone().fetch(probe, client, path, &headers, &mut Vec::new()).await?
     else {
         return Ok(SegmentOutcome::Skipped(OTHER_HOST_WARNING));
     };
+
+    let is_denied = matches!(received.response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+    if is_denied && lock_ignore_poison(&probe.target_state.segment_cursor).may_need_token(check) {
+        return Ok(SegmentOutcome::Skipped(TOKEN_WARNING));
+    }
     received.require_success(probe)?;
+
     let HlsResponse { response, path, connection } = received;
     let mut body = BodyReader::new(response.into_body(), MAX_BODY_BYTES);
     let start = probe.deadline.run_step("media", body.read_start()).await?.to_ascii_lowercase();

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::position::PlaylistPosition;
 use crate::probe::http::body::find_bytes;
 use crate::probe::uri_reference::MAX_PATH_BYTES;
+use steerdns_core::health::stream::playlist::{MediaPlaylist, sort_durations};
 
 /// Each variable in a URI costs a pass over the playlist.
 const MAX_VARIABLES_PER_URI: usize = 16;
+/// How many of the newest segments describe a stream. A playlist for rewinding may list hours.
+const MAX_DURATIONS: usize = 20;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum HlsPlaylist<'t> {
@@ -16,30 +18,18 @@ pub(super) enum HlsPlaylist<'t> {
     Media(MediaPlaylist),
 }
 
-/// The state of a media playlist.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct MediaPlaylist {
-    /// The sequence number of the first segment. Defaults to 0 (RFC 8216 §4.3.3.2).
-    pub(super) sequence: u64,
-    pub(super) segments: u64,
-    /// The number of partial segments after the last complete one (RFC 8216bis §4.4.4.9).
-    pub(super) parts: u64,
-    /// `segments` and `parts` up to the last one that is not a gap; `None` if all are.
-    pub(super) playable_end: Option<(u64, u64)>,
-    /// The maximum segment duration, rounded to seconds.
-    pub(super) target_duration: Duration,
-    /// Whether the playlist has ended (EXT-X-ENDLIST).
-    pub(super) ended: bool,
+/// A media segment or an initialization section.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct MediaResource<'t> {
+    pub(super) uri: &'t [u8],
+    /// `None` if it is the whole file.
+    pub(super) range: Option<ByteRange>,
 }
 
-impl MediaPlaylist {
-    pub(super) fn next_sequence(&self) -> u64 {
-        self.sequence.saturating_add(self.segments)
-    }
-
-    pub(super) fn playable_position(&self) -> Option<PlaylistPosition> {
-        self.playable_end.map(|(segments, parts)| (self.sequence.saturating_add(segments), parts))
-    }
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct ByteRange {
+    pub(super) offset: u64,
+    pub(super) len: u64,
 }
 
 /// Parses an HLS master or media playlist. Skips tags that probes do not need, as clients must for unknown
@@ -56,6 +46,8 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
     let mut expects_segment = false;
     let mut expects_variant = false;
     let mut is_gap = false;
+    let mut duration = None;
+    let mut range = None;
     for line in lines.filter(|line| !line.is_empty()) {
         if !line.starts_with(b"#") {
             if expects_variant {
@@ -66,6 +58,8 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
                 media.parts = 0;
                 if !std::mem::take(&mut is_gap) {
                     media.playable_end = Some((media.segments, 0));
+                    media.byte_offset = range.map_or(0, |range: ByteRange| range.offset);
+                    media.durations.extend(duration);
                 }
             }
             continue;
@@ -74,7 +68,15 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
         let line = String::from_utf8_lossy(line);
         let (tag, value) = line.split_once(':').unwrap_or((&line, ""));
         match tag {
-            "#EXTINF" => expects_segment = true,
+            "#EXTINF" => {
+                expects_segment = true;
+                duration = value.split(',').next().and_then(parse_seconds);
+            }
+            "#EXT-X-BYTERANGE" => range = parse_byte_range(value.as_bytes(), range),
+            "#EXT-X-PART-INF" => {
+                let target = value.split(',').find_map(|attribute| attribute.strip_prefix("PART-TARGET="));
+                media.part_duration = target.and_then(parse_seconds);
+            }
             "#EXT-X-GAP" => is_gap = true,
             "#EXT-X-PART" => {
                 media.parts += 1;
@@ -100,24 +102,41 @@ pub(super) fn parse_playlist(text: &[u8]) -> Result<HlsPlaylist<'_>, &'static st
         return Err("master playlist has no variants");
     }
     media.target_duration = target_duration.ok_or("missing EXT-X-TARGETDURATION or EXT-X-STREAM-INF")?;
+    media.durations.drain(..media.durations.len().saturating_sub(MAX_DURATIONS));
+    sort_durations(&mut media.durations);
     Ok(HlsPlaylist::Media(media))
+}
+
+/// Returns `None` unless the value is above zero and within the range of a target duration.
+fn parse_seconds(text: &str) -> Option<Duration> {
+    let seconds: f64 = text.trim().parse().ok()?;
+    (seconds > 0.0 && seconds <= f64::from(u32::MAX)).then(|| Duration::from_secs_f64(seconds))
+}
+
+/// Parses `length[@offset]`. Without an offset, the range follows the `previous` one (RFC 8216 §4.3.2.2).
+fn parse_byte_range(text: &[u8], previous: Option<ByteRange>) -> Option<ByteRange> {
+    let mut numbers = str::from_utf8(text).ok()?.split('@').map(|number| number.trim().parse::<u64>());
+    let len = numbers.next()?.ok()?;
+    let next_offset = previous.map_or(0, |previous| previous.offset.saturating_add(previous.len));
+    Some(ByteRange { offset: numbers.next().unwrap_or(Ok(next_offset)).ok()?, len })
 }
 
 /// Yields the first URI line after each `#EXTINF` tag, oldest first. These are the segments that
 /// [`parse_playlist`] counts.
 pub(super) fn segment_uris(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    segments(text).map(|(uri, _)| uri)
+    segments(text).map(|(segment, _)| segment.uri)
 }
 
-/// Yields the index and URI of each segment that is not marked as missing (RFC 8216bis §4.4.4.7).
-pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
-    (0..).zip(segments(text)).filter_map(|(index, (uri, is_gap))| (!is_gap).then_some((index, uri)))
+/// Yields each segment that is not marked as missing (RFC 8216bis §4.4.4.7), with its index.
+pub(super) fn playable_segments(text: &[u8]) -> impl Iterator<Item = (u64, MediaResource<'_>)> {
+    (0..).zip(segments(text)).filter_map(|(index, (segment, is_gap))| (!is_gap).then_some((index, segment)))
 }
 
-/// Returns the URI in the last `EXT-X-MAP` tag (RFC 8216 §4.3.2.5), without which no new viewer can play fMP4.
-pub(super) fn initialization_uri(text: &[u8]) -> Option<&[u8]> {
+/// Returns the resource in the last `EXT-X-MAP` tag (RFC 8216 §4.3.2.5), without which no new viewer can play fMP4.
+pub(super) fn initialization_section(text: &[u8]) -> Option<MediaResource<'_>> {
     let tag = text.rsplit(|byte| *byte == b'\n').find(|line| line.starts_with(b"#EXT-X-MAP:"))?;
-    quoted_attribute(tag, b"URI=")
+    let range = quoted_attribute(tag, b"BYTERANGE=").and_then(|range| parse_byte_range(range, None));
+    Some(MediaResource { uri: quoted_attribute(tag, b"URI=")?, range })
 }
 
 /// Replaces each `{$name}` in `uri` with its `VALUE` in the playlist `text` (RFC 8216bis §4.3). Returns `None` if a
@@ -151,17 +170,24 @@ fn quoted_attribute<'t>(tag: &'t [u8], key: &[u8]) -> Option<&'t [u8]> {
     parts.next()
 }
 
-/// Yields the URI of each segment, and whether it is a gap.
-fn segments(text: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
+/// Yields each segment, and whether it is a gap.
+fn segments(text: &[u8]) -> impl Iterator<Item = (MediaResource<'_>, bool)> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     let mut expects_segment = false;
     let mut is_gap = false;
+    let mut range = None;
+    let mut previous_range = None;
     lines.filter_map(move |line| {
         expects_segment |=
             line.starts_with(b"#EXTINF") && matches!(line.get(b"#EXTINF".len()), None | Some(b':'));
         is_gap |= line == b"#EXT-X-GAP";
+        if let Some(value) = line.strip_prefix(b"#EXT-X-BYTERANGE:") {
+            range = parse_byte_range(value, previous_range);
+            previous_range = range;
+        }
+
         let is_segment = !line.is_empty() && !line.starts_with(b"#") && std::mem::take(&mut expects_segment);
-        is_segment.then(|| (line, std::mem::take(&mut is_gap)))
+        is_segment.then(|| (MediaResource { uri: line, range: range.take() }, std::mem::take(&mut is_gap)))
     })
 }
 
@@ -190,8 +216,9 @@ mod tests {
                 segments: 2,
                 parts: 0,
                 playable_end: Some((2, 0)),
+                durations: vec![target_duration],
                 target_duration,
-                ended: false
+                ..MediaPlaylist::default()
             }
         );
         assert_eq!(parse_media_playlist(text).next_sequence(), 9);
@@ -210,6 +237,29 @@ mod tests {
         assert_eq!(position(&[part, part, segment].concat()), (1, 0));
         assert_eq!(position(&[part, part, segment, part, hint].concat()), (1, 1));
         assert_eq!(position(&[segment, part, part, part, hint].concat()), (1, 3));
+    }
+
+    #[test]
+    fn byte_ranges_identify_the_segments_of_a_single_file() {
+        let text = "#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXT-X-MAP:URI=\"a.m4s\",BYTERANGE=\"800@0\"\n\
+                    #EXTINF:2,\n#EXT-X-BYTERANGE:5000@800\na.m4s\n#EXTINF:2,\n#EXT-X-BYTERANGE:4000\na.m4s\n";
+        assert_eq!(parse_media_playlist(text).byte_offset, 5800);
+
+        let segments = playable_segments(text.as_bytes()).map(|(_, segment)| segment);
+        let resources = initialization_section(text.as_bytes()).into_iter().chain(segments);
+        let ranges: Vec<_> =
+            resources.filter_map(|resource| resource.range).map(|range| (range.offset, range.len)).collect();
+        assert_eq!(ranges, [(0, 800), (800, 5000), (5800, 4000)]);
+    }
+
+    #[test]
+    fn gaps_and_invalid_durations_do_not_describe_the_stream() {
+        let text = "#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXT-X-PART-INF:PART-TARGET=0.5\n#EXTINF:2,\na.ts\n#EXTINF:NaN,\na.ts\n\
+                    #EXTINF:1e99,\na.ts\n#EXT-X-GAP\n#EXTINF:9,\na.ts\n#EXT-X-PART:DURATION=1,URI=\"a.mp4\",GAP=YES\n";
+        let media = parse_media_playlist(text);
+        assert_eq!(media.durations, [Duration::from_secs(2)]);
+        assert_eq!(media.part_duration, Some(Duration::from_millis(500)));
+        assert_eq!(media.playable_end, Some((3, 0)));
     }
 
     #[test]

@@ -3,9 +3,10 @@
 
 use url::Url;
 
-use super::playlist::{MediaPlaylist, segment_uris};
+use super::playlist::segment_uris;
 use steerdns_core::base::uri;
 use steerdns_core::health::segments::{MAX_WINDOW_SEGMENTS, SegmentWindow};
+use steerdns_core::health::stream::playlist::MediaPlaylist;
 
 /// `text` was fetched from `path` and parsed as `media`. Returns `None` if one of the newest URIs is invalid.
 ///

@@ -77,7 +77,7 @@ impl HlsSession {
         self.is_path_personal = path != configured && (self.has_state() || has_changed);
     }
 
-    /// Follows redirects on the same host. With TLS, adds the certificate's expiry to `details`.
+    /// Follows redirects that stay on the node. With TLS, adds the certificate's expiry to `details`.
     pub(super) async fn fetch(
         &mut self,
         probe: &ProbeContext<'_>,
@@ -96,7 +96,7 @@ impl HlsSession {
             let Some(location) = location else {
                 return Ok(FetchOutcome::Received(HlsResponse { response, path, connection }));
             };
-            path = match client.origin.resolve_uri(location.as_bytes(), &path) {
+            path = match client.follow_uri(probe.spec, location.as_bytes(), &path) {
                 Ok(path) => path,
                 Err(reason) => {
                     let code = status.as_u16();

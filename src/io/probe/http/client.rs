@@ -122,6 +122,20 @@ impl HttpOrigin {
         uri_reference::resolve_uri(reference, base, &server)
     }
 
+    /// Returns the same server with another name in the Host header and in SNI, or `None` if TLS cannot send that name.
+    pub(crate) fn with_hostname(&self, hostname: String) -> Option<HttpOrigin> {
+        let mut origin = self.clone();
+        if let Some((_, name)) = &mut origin.tls {
+            *name = ServerName::try_from(hostname.clone()).ok()?;
+        }
+        origin.authority = hostname;
+        Some(origin)
+    }
+
+    pub(crate) fn is_host_of(&self, connection: &HttpConnection) -> bool {
+        self.authority == connection.authority
+    }
+
     fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
     }

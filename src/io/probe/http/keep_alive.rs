@@ -11,6 +11,7 @@ use super::client::{HttpConnection, HttpOrigin, ProbeRequest};
 use crate::probe::deadline::ProbeDeadline;
 use crate::probe::error::ProbeError;
 use steerdns_core::health::probe_details::ProbeDetail;
+use steerdns_core::health::target::ProbeSpec;
 
 /// How long to wait for the unneeded rest of a body. A short body arrives right after its headers.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
@@ -19,11 +20,39 @@ pub(crate) struct KeepAliveClient {
     pub(crate) origin: HttpOrigin,
     /// A connection whose last response was read completely.
     idle: Option<HttpConnection>,
+    has_changed_host: bool,
 }
 
 impl KeepAliveClient {
     pub(crate) fn new(origin: HttpOrigin) -> KeepAliveClient {
-        KeepAliveClient { origin, idle: None }
+        KeepAliveClient { origin, idle: None, has_changed_host: false }
+    }
+
+    /// Like [`HttpOrigin::resolve_uri`], but also accepts the probed node's own hostname, which all later requests then use.
+    pub(crate) fn follow_uri(
+        &mut self,
+        spec: &ProbeSpec,
+        reference: &[u8],
+        base: &str,
+    ) -> Result<String, &'static str> {
+        self.origin.resolve_uri(reference, base).or_else(|reason| {
+            let hostnames = spec
+                .check
+                .node_zones
+                .iter()
+                .map(|zone| format!("{}.{}.{zone}", spec.key.node, spec.key.cluster));
+            let mut origins = hostnames.filter_map(|hostname| self.origin.with_hostname(hostname));
+            let (path, origin) = origins
+                .find_map(|origin| Some((origin.resolve_uri(reference, base).ok()?, origin)))
+                .ok_or(reason)?;
+
+            *self = KeepAliveClient { origin, idle: None, has_changed_host: true };
+            Ok(path)
+        })
+    }
+
+    pub(crate) fn has_changed_host(&self) -> bool {
+        self.has_changed_host
     }
 
     /// The body arrives only while the returned connection exists. A TLS handshake adds the certificate's expiry
@@ -55,7 +84,9 @@ impl KeepAliveClient {
 
     /// The last response on `connection` must have been read completely.
     pub(crate) fn reuse(&mut self, connection: HttpConnection) {
-        self.idle = Some(connection);
+        if self.origin.is_host_of(&connection) {
+            self.idle = Some(connection);
+        }
     }
 
     /// Closes `connection` instead if the rest of `body` is long or slow.

@@ -12,11 +12,11 @@ const EXTENDED_TIMESTAMP: u32 = 0xFF_FFFF;
 const SET_CHUNK_SIZE: u8 = 1;
 const ABORT: u8 = 2;
 /// An audio message (§7.1.4).
-pub(super) const AUDIO: u8 = 8;
+pub(in crate::probe) const AUDIO: u8 = 8;
 /// A video message (§7.1.5).
-pub(super) const VIDEO: u8 = 9;
+pub(in crate::probe) const VIDEO: u8 = 9;
 /// An aggregate of audio and video messages (§7.1.6).
-pub(super) const AGGREGATE: u8 = 22;
+pub(in crate::probe) const AGGREGATE: u8 = 22;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RtmpMessage {

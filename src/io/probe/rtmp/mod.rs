@@ -2,7 +2,7 @@
 //! shared by playing and publishing.
 
 mod amf;
-mod chunk;
+pub(super) mod chunk;
 pub(super) mod play;
 pub(super) mod publish;
 

@@ -6,137 +6,116 @@
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::amf::{NULL, begin_command, write_number, write_string};
-use super::chunk::{AGGREGATE, AUDIO, VIDEO, encode_message};
-use super::{COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession};
+use super::amf::{NULL, begin_command, find_string_property, write_number, write_string};
+use super::chunk::{RtmpMessage, encode_message};
+use super::{COMMAND_AMF0, MAX_RESPONSE_BYTES, RtmpSession, parse_command};
+use crate::probe::ProbeContext;
 use crate::probe::deadline::ProbeDeadline;
 use crate::probe::error::ProbeError;
+use crate::probe::media_frames::FrameDetector;
+use crate::probe::playback::{LAYER, MediaSource, wait_for_media};
+use steerdns_core::health::stream::media_wait::FirstMedia;
 use steerdns_core::health::verdict::MEDIA_TIMEOUT_HINT;
 
-const LAYER: &str = "media";
-/// Length of a sub-message header in an aggregate message, in bytes (§7.1.6).
-const AGGREGATE_HEADER_LEN: usize = 11;
+/// A session that has requested a stream.
+struct RtmpPlayback<S> {
+    session: RtmpSession<S>,
+    /// The value of `bytes_received` at the request.
+    start_bytes: usize,
+    frames: FrameDetector,
+}
+
+#[derive(PartialEq)]
+enum PlaybackEvent {
+    Started,
+    Media,
+}
 
 /// Plays the RTMP stream `stream_name` for a health probe, and succeeds as soon as audio or video arrives.
 /// The timeout starts again at `play`, so that the earlier round trips do not shorten the wait for a keyframe.
-pub(crate) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin>(
+pub(in crate::probe) async fn play_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    probe: &ProbeContext<'_>,
     mut session: RtmpSession<S>,
     stream_name: &str,
-    deadline: &ProbeDeadline,
 ) -> Result<(), ProbeError> {
-    let stream_id = session.create_stream(&[], 2.0, deadline).await?;
+    let stream_id = session.create_stream(&[], 2.0, &probe.deadline).await?;
 
-    let deadline = deadline.restart();
-    match deadline.wait(request_and_await_media(&mut session, stream_name, stream_id)).await {
-        Some(result) => result,
-        None => Err(ProbeError::at_layer(LAYER, format!("no response {deadline}; {MEDIA_TIMEOUT_HINT}"))),
+    let deadline = probe.deadline.restart();
+    let mut playback =
+        RtmpPlayback { start_bytes: session.bytes_received, session, frames: FrameDetector::default() };
+    let Some(first_event) = deadline.wait(playback.request_stream(stream_name, stream_id)).await else {
+        return Err(playback.timeout_error(&deadline));
+    };
+
+    match first_event? {
+        PlaybackEvent::Started => wait_for_media(probe, playback, &deadline).await,
+        PlaybackEvent::Media => Ok(()),
     }
 }
 
-/// Sends `play` on the message stream `stream_id`, and waits for the first audio or video message.
-async fn request_and_await_media<S: AsyncRead + AsyncWrite + Unpin>(
-    session: &mut RtmpSession<S>,
-    stream_name: &str,
-    stream_id: u32,
-) -> Result<(), ProbeError> {
-    let mut body = begin_command("play", 0.0);
-    body.push(NULL);
-    write_string(&mut body, stream_name);
-    // -1000 requests only the live stream, not a recording of that name (§7.2.2.1). It is in milliseconds, as
-    // ffmpeg and librtmp send it.
-    write_number(&mut body, -1000.0);
-    session.send(LAYER, &encode_message(8, COMMAND_AMF0, stream_id, &body)).await?;
-    let start_bytes = session.bytes_received;
-    while session.bytes_received - start_bytes <= MAX_RESPONSE_BYTES {
+impl<S: AsyncRead + AsyncWrite + Unpin> RtmpPlayback<S> {
+    async fn request_stream(
+        &mut self,
+        stream_name: &str,
+        stream_id: u32,
+    ) -> Result<PlaybackEvent, ProbeError> {
+        let mut body = begin_command("play", 0.0);
+        body.push(NULL);
+        write_string(&mut body, stream_name);
+        // -1000 requests only the live stream, not a recording of that name (§7.2.2.1). It is in milliseconds, as
+        // ffmpeg and librtmp send it.
+        write_number(&mut body, -1000.0);
+
+        self.session.send(LAYER, &encode_message(8, COMMAND_AMF0, stream_id, &body)).await?;
+        self.next_event().await
+    }
+
+    async fn next_event(&mut self) -> Result<PlaybackEvent, ProbeError> {
+        while self.session.bytes_received - self.start_bytes <= MAX_RESPONSE_BYTES {
+            if let Some(event) = self.parse_received()? {
+                return Ok(event);
+            }
+            if !self.session.receive_more(LAYER).await? {
+                return Err(self.frames.missing_media_error("connection closed after `play`"));
+            }
+        }
+        Err(self.frames.missing_media_error("no audio or video after reading 64 KiB"))
+    }
+
+    fn parse_received(&mut self) -> Result<Option<PlaybackEvent>, ProbeError> {
         loop {
-            if session.decoder.peek_partial_message().is_some_and(|(kind, body)| is_media(kind, body)) {
-                return Ok(());
+            if let Some((kind, body)) = self.session.decoder.peek_partial_message()
+                && self.frames.is_playable(kind, body)
+            {
+                return Ok(Some(PlaybackEvent::Media));
             }
-            let Some(message) = session.next_message(LAYER)? else { break };
-            if is_media(message.kind, &message.body) {
-                return Ok(());
+
+            let Some(message) = self.session.next_message(LAYER)? else { return Ok(None) };
+            if self.frames.is_playable(message.kind, &message.body) {
+                return Ok(Some(PlaybackEvent::Media));
             }
-            if let Some(error) = session.detect_rejection(LAYER, "play", 0.0, &message) {
+            if let Some(error) = self.session.detect_rejection(LAYER, "play", 0.0, &message) {
                 return Err(error);
             }
+            if is_play_start(&message) {
+                return Ok(Some(PlaybackEvent::Started));
+            }
         }
-        if !session.receive_more(LAYER).await? {
-            return Err(ProbeError::at_layer(LAYER, "connection closed after `play`"));
-        }
-    }
-    Err(ProbeError::at_layer(LAYER, "no audio or video after reading 64 KiB"))
-}
-
-/// Returns whether an RTMP message holds audio or video frames, based on its type and first bytes. Decoder
-/// configurations do not count.
-pub(crate) fn is_media(kind: u8, body: &[u8]) -> bool {
-    let Some((first, rest)) = body.split_first() else { return false };
-    let packet_type = rest.first();
-    match kind {
-        AUDIO => match first >> 4 {
-            // AAC: packet type 0 is the configuration (Adobe's FLV 10.1, §E.4.2.1).
-            10 => packet_type == Some(&1),
-            // Enhanced RTMP: coded frames, of one track or several.
-            9 => matches!(first & 0x0F, 1 | 5),
-            _ => packet_type.is_some(),
-        },
-        // Enhanced RTMP: coded frames, with or without composition time, of several tracks, or with
-        // modifiers.
-        VIDEO if first & 0x80 != 0 => matches!(first & 0x0F, 1 | 3 | 6 | 7),
-        VIDEO => match (first >> 4, first & 0x0F) {
-            // Frame type 5 is a command (§E.4.3.1).
-            (5, _) => false,
-            // AVC, and HEVC before Enhanced RTMP: packet type 0 is the configuration, 2 the end.
-            (_, 7 | 12) => packet_type == Some(&1),
-            _ => packet_type.is_some(),
-        },
-        AGGREGATE => body
-            .get(AGGREGATE_HEADER_LEN..)
-            .is_some_and(|inner| *first != AGGREGATE && is_media(*first, inner)),
-        _ => false,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::{any, prop, proptest};
-
-    use super::*;
-
-    #[test]
-    fn audio_and_video_are_media_and_configurations_are_not() {
-        let media: [(u8, &[u8]); 9] = [
-            (AUDIO, &[0xAF, 1, 0x21]),
-            (AUDIO, &[0x2F, 0xFF]),
-            (AUDIO, &[0x91, b'O', b'p', b'u', b's']),
-            (VIDEO, &[0x17, 1, 0, 0, 0]),
-            (VIDEO, &[0x27, 1]),
-            (VIDEO, &[0x22, 0]),
-            (VIDEO, &[0x91, b'h', b'v', b'c', b'1']),
-            (VIDEO, &[0xA3, b'a', b'v', b'0', b'1']),
-            (AGGREGATE, &[AUDIO, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0xAF, 1, 0x21]),
-        ];
-        let not_media: [(u8, &[u8]); 9] = [
-            (AUDIO, &[]),
-            (AUDIO, &[0xAF, 0, 0x12, 0x10]),
-            (AUDIO, &[0xAF]),
-            (VIDEO, &[0x17, 0, 0, 0, 0]),
-            (VIDEO, &[0x90, b'h', b'v', b'c', b'1']),
-            (VIDEO, &[0x57, 1]),
-            (18, b"\x02\x00\x0AonMetaData"),
-            (AGGREGATE, &[AGGREGATE; 40]),
-            (AGGREGATE, &[AUDIO, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0]),
-        ];
-        assert!(media.iter().all(|(kind, body)| is_media(*kind, body)));
-        for (kind, body) in not_media {
-            assert!(!is_media(kind, body), "{kind} {body:?}");
-        }
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MediaSource for RtmpPlayback<S> {
+    async fn receive_media(&mut self) -> Result<FirstMedia, ProbeError> {
+        while self.next_event().await? != PlaybackEvent::Media {}
+        Ok(self.frames.first_media())
     }
 
-    proptest! {
-        #[test]
-        fn is_media_never_panics(kind in any::<u8>(), body in prop::collection::vec(any::<u8>(), 0..60)) {
-            let _ = is_media(kind, &body);
-        }
+    fn timeout_error(&self, deadline: &ProbeDeadline) -> ProbeError {
+        self.frames.missing_media_error(format!("no response {deadline}; {MEDIA_TIMEOUT_HINT}"))
     }
+}
+
+fn is_play_start(message: &RtmpMessage) -> bool {
+    let Some((b"onStatus", _, values)) = parse_command(message) else { return false };
+    find_string_property(values, "code").as_deref() == Some("NetStream.Play.Start")
 }

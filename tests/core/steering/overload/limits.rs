@@ -102,6 +102,20 @@ fn cluster_that_fails_again_gets_half_and_then_more() {
 }
 
 #[test]
+fn limit_ends_only_with_the_probes_that_may_have_caused_it() {
+    for (edit, is_kept) in [("fall = 3", true), ("headers = { X-Token = 'a' }", false)] {
+        let mut sim = limited_server(&init_files(&REFERENCE));
+        sim.reload(&files_with(&REFERENCE, "[check.play]", edit)).unwrap();
+        set_up(&mut sim, "jkt", true);
+        set_up(&mut sim, "sin", false);
+        sim.advance(Duration::from_secs(15));
+
+        let pools = sim.snapshot.pools.iter().flat_map(|cluster| &cluster.pools);
+        assert_eq!(pools.filter(|state| state.pool.is_limited).count(), usize::from(is_kept), "{edit}");
+    }
+}
+
+#[test]
 fn no_limit_is_logged_if_the_nodes_of_all_clusters_keep_failing_together() {
     let mut sim = start_server(&init_files(&REFERENCE));
     for _ in 0..4 {

@@ -107,7 +107,7 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
         resource: http_resource("/hls/show.m3u8"),
         live: true,
         max_age: Some(MAX_AGE),
-        segments: false,
+        segments: Some(false),
     };
     let flv = FlvCheck { resource: http_resource("/live/show.flv"), min_tags: REQUIRED_FLV_TAGS };
     let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None };

@@ -3,8 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-/// The sequence number of the next segment, and how many of its parts exist.
-pub(super) type PlaylistPosition = (u64, u64);
+/// How far a playlist has advanced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PlaylistPosition {
+    pub(super) next_sequence: u64,
+    /// How many parts of the next segment exist.
+    pub(super) parts: u64,
+    pub(super) byte_offset: u64,
+}
 
 /// Number of positions retained regardless of age, because the probe interval may exceed `max_age`.
 const MIN_HISTORY: usize = 4;
@@ -13,7 +19,7 @@ const MAX_HISTORY: usize = 64;
 
 /// The recent positions of one playlist.
 #[derive(Debug, Default)]
-pub(crate) struct PositionTracker {
+pub(super) struct PositionTracker {
     /// The distinct positions that recent probes observed, most recent last.
     history: Vec<ObservedPosition>,
     /// The position that the playlist last advanced to, and when.
@@ -21,8 +27,6 @@ pub(crate) struct PositionTracker {
     /// Whether the playlist has advanced since it last moved backward. This stays false for a packager that
     /// keeps restarting.
     has_advanced_since_rewind: bool,
-    /// How much earlier than reported the next probe may have observed its position.
-    stall_credit: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,18 +38,8 @@ struct ObservedPosition {
 }
 
 impl PositionTracker {
-    pub(super) fn is_unobserved(&self) -> bool {
-        self.newest.is_none()
-    }
-
     pub(super) fn newest_position(&self) -> Option<PlaylistPosition> {
         self.newest.map(|(position, _)| position)
-    }
-
-    /// The playlist may have advanced unseen during a `stall` of this process in the current probe, so that
-    /// time does not count as stuck.
-    pub(super) fn discount_stall(&mut self, stall: Duration) {
-        self.stall_credit = stall;
     }
 
     /// Records a probe's position, and returns since when the playlist has been unchanged. A position already
@@ -76,7 +70,7 @@ impl PositionTracker {
             self.history.remove(0);
         }
         self.history.push(ObservedPosition { position, unchanged_since, last_seen: now });
-        unchanged_since + std::mem::take(&mut self.stall_credit)
+        unchanged_since
     }
 
     /// `has_advanced` is `false` if the playlist moved backward to `position`. Returns `unchanged_since` for
@@ -113,13 +107,17 @@ mod tests {
 
     const MAX_AGE: Duration = Duration::from_secs(6);
 
+    fn at(next_sequence: u64) -> PlaylistPosition {
+        PlaylistPosition { next_sequence, ..PlaylistPosition::default() }
+    }
+
     /// Observes one position per second, and returns for each whether it is stale.
     fn observe_staleness(positions: impl IntoIterator<Item = u64>) -> Vec<bool> {
         let start = Instant::now();
         let mut tracker = PositionTracker::default();
         let observe = |(second, position): (u64, u64)| {
             let now = start + Duration::from_secs(second);
-            now - tracker.observe((position, 0), Duration::ZERO, MAX_AGE, now) > MAX_AGE
+            now - tracker.observe(at(position), Duration::ZERO, MAX_AGE, now) > MAX_AGE
         };
         (0..).zip(positions).map(observe).collect()
     }
@@ -156,17 +154,6 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_during_a_probe_does_not_age_the_playlist_for_that_probe() {
-        let start = Instant::now();
-        let mut tracker = PositionTracker::default();
-        let now = start + Duration::from_secs(10);
-        tracker.observe((1, 0), Duration::ZERO, MAX_AGE, start);
-        tracker.discount_stall(Duration::from_secs(9));
-        assert_eq!(now - tracker.observe((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(1));
-        assert_eq!(now - tracker.observe((1, 0), Duration::ZERO, MAX_AGE, now), Duration::from_secs(10));
-    }
-
-    #[test]
     fn a_packager_that_restarted_once_advances() {
         let stale = observe_staleness((100..130).chain(0..30));
         assert!(!stale.contains(&true), "{stale:?}");
@@ -179,7 +166,7 @@ mod tests {
         let unchanged_since: Vec<Instant> = (0..10u64)
             .map(|round| {
                 tracker.observe(
-                    (round % 2, 0),
+                    at(round % 2),
                     Duration::ZERO,
                     MAX_AGE,
                     start + Duration::from_secs(10 * round),
