@@ -32,7 +32,7 @@ jobs:
         run: steerdns-review report HEAD^
         env:
           REVIEW_FILES: --config steerdns.toml
-          REVIEW_LIMITS: --fail-if-moved 5% --weight-by-size --fail-if-broken
+          REVIEW_LIMITS: --fail-if-moved 5% --fail-if-broken
           REVIEW_ACCEPTED: ${{ contains(github.event.pull_request.labels.*.name, 'viewers-may-move') }}
           REVIEW_COMMIT: ${{ github.event.pull_request.head.sha }}
 

@@ -15,7 +15,7 @@ steerdns-review:
   variables:
     GIT_DEPTH: "0"                                  # `steerdns diff` needs the base commit
     REVIEW_FILES: --config steerdns.toml
-    REVIEW_LIMITS: --fail-if-moved 5% --weight-by-size --fail-if-broken
+    REVIEW_LIMITS: --fail-if-moved 5% --fail-if-broken
     REVIEW_COMMIT: $CI_MERGE_REQUEST_SOURCE_BRANCH_SHA
   script:
     # The first variable is set only in merged results pipelines.

@@ -1,5 +1,5 @@
 # A MediaMTX node that is both an ingest server and an edge (docs/media-servers.md). It requires ffmpeg.
-# Encoders publish to live/NAME, and viewers play watch/NAME on any node. 198.18.0.10 is the origin. Change both passwords.
+# Encoders publish to live/NAME, and viewers play watch/NAME on any node. 198.18.0.10 is the origin.
 # The relay uses RTMP, which DROPS H.265 AND OPUS TRACKS: see the manual for SRT. RTSP would put the sound behind the picture.
 
 rtspTransports: [tcp]
@@ -7,12 +7,13 @@ rtspTransports: [tcp]
 hls: no
 
 authInternalUsers:
-  - user: encoder
-    pass: ENCODER-PASSWORD
-    permissions: [{ action: publish, path: "~^live/[\\w-]+$" }]
-  - user: probe
-    pass: PROBE-PASSWORD
-    permissions: [{ action: publish, path: "~^live/probe-" }]
+  # Uncomment these two users, and give them your own passwords.
+  # - user: encoder
+  #   pass: ENCODER-PASSWORD
+  #   permissions: [{ action: publish, path: "~^live/[\\w-]+$" }]
+  # - user: probe
+  #   pass: PROBE-PASSWORD
+  #   permissions: [{ action: publish, path: "~^live/probe-" }]
   # The relay.
   - user: any
     ips: [127.0.0.1]

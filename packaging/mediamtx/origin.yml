@@ -9,9 +9,8 @@ hls: yes
 hlsAlwaysRemux: yes     # the first viewer does not wait for a segment
 hlsVariant: fmp4        # `lowLatency` works too, but players take longer to recover when a stream restarts
 
-# Change this secret here and in hls-cache.conf, because it gives access to HLS from any address.
-# Delete the line for MediaMTX 1.17, which does not start with it.
-hlsCDNSecret: CACHE-SECRET
+# For MediaMTX 1.18.1 and later, uncomment this, and put your own secret here and in hls-cache.conf. It gives access to HLS from any address.
+# hlsCDNSecret: CACHE-SECRET
 
 authInternalUsers:
   - user: any

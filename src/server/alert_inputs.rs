@@ -4,7 +4,11 @@ use crate::identity::alert_server_name;
 use std::sync::Arc;
 use std::time::Duration;
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
-use steerdns_core::observability::alert::condition::evaluate::{ConfigErrorSummary, DatabaseBuildDate};
+use steerdns_config::read::IGNORED_SETTINGS_CODE;
+use steerdns_core::observability::alert::condition::AlertCondition;
+use steerdns_core::observability::alert::condition::evaluate::{
+    ConfigErrorSummary, DatabaseBuildDate, ignored_settings_condition,
+};
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
@@ -27,6 +31,7 @@ pub(crate) struct AlertInputs {
     pub(crate) unusable_sources: Vec<FileFault>,
     /// Expectations that the active configuration violates.
     pub(crate) failed_expectations: Option<ConfigErrorSummary>,
+    pub(crate) ignored_settings: Option<AlertCondition>,
     /// The services and addresses that the active configuration removed, if the change was destructive.
     pub(crate) applied_removals: Option<LargeRemoval>,
     /// The services and addresses that a configuration awaiting operator confirmation would remove.
@@ -35,7 +40,10 @@ pub(crate) struct AlertInputs {
 
 impl AlertInputs {
     pub(crate) fn from_config(loaded: &LoadedConfig) -> AlertInputs {
+        let ignored =
+            loaded.diagnostics.iter().find(|diagnostic| diagnostic.code == Some(IGNORED_SETTINGS_CODE));
         AlertInputs {
+            ignored_settings: ignored.map(|warning| ignored_settings_condition(&warning.message, unix_now())),
             config: loaded.alerts.clone(),
             eviction_hooks: loaded.eviction_hooks.clone(),
             databases: loaded.databases.clone(),

@@ -1,7 +1,7 @@
 //! Tests `steerdns diff`, which reports how a change affects clients. Compares commits and directories, and
 //! checks the report against the real responses of both versions.
 
-use crate::support::server_process::stdout_text;
+use crate::support::server_process::{run_steerdns, stdout_text};
 use crate::support::{countries, report_skipped};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -248,6 +248,68 @@ fn platform_repo(clusters: &str) -> TempDir {
     init_repo(directory)
 }
 
+#[test]
+fn scale_of_node_weights_hides_no_move() {
+    let clusters = "check.web.kind = 'http'\n\
+        cluster.jkt = { place = 'Jakarta', node.a = ['192.0.2.1'] }\n\
+        cluster.fra = { place = 'Frankfurt', node.a = { addresses = ['192.0.2.2'], weight = 100 } }\n\
+        policy.p.rule = [{ from.country = ['ID'], prefer = ['jkt'] }, { prefer = ['fra'] }]\n";
+    let repo = platform_repo(clusters);
+    replace_in_file(repo.path(), CLUSTERS_FILE, "'ID'", "'BN'");
+
+    let output = run_diff(repo.path(), &["--fail-if-moved", "5%"]);
+    assert!(
+        !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("50.0% of the clients"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn deleted_cname_breaks_a_guarantee_only_if_it_led_to_a_service() {
+    let repo = platform_repo(
+        "check.web.kind = 'http'\ncluster.jkt = { place = 'Jakarta', node.a = ['192.0.2.1'] }\n[policy.p]\n",
+    );
+    let zone_path = repo.path().join(ZONE_FILE);
+    let aliases = ["www CNAME watch\n", "watch CNAME play\n", "blog CNAME example.net.\n"];
+    let zone = fs::read_to_string(&zone_path).unwrap() + &aliases.concat();
+    fs::write(&zone_path, &zone).unwrap();
+    run_git(repo.path(), &["commit", "--quiet", "-am", "aliases"]);
+
+    for (line, replacement, passes) in [
+        (aliases[0], "", false),
+        (aliases[1], "", false),
+        (aliases[2], "", true),
+        (aliases[0], "www NS ns.example.\n", true),
+        (aliases[0], "www A 192.0.2.9\n", true),
+    ] {
+        fs::write(&zone_path, zone.replace(line, replacement)).unwrap();
+        let output = run_diff(repo.path(), &["--fail-if-broken"]);
+        assert_eq!(output.status.success(), passes, "{line}{output:?}");
+    }
+}
+
+#[test]
+fn clone_with_a_git_table_is_checked_and_its_server_settings_get_a_note() {
+    let repo = platform_repo(
+        "check.web.kind = 'http'\ncluster.jkt = { place = 'Jakarta', node.a = ['192.0.2.1'] }\n[policy.p]\n",
+    );
+    let config = repo.path().join("steerdns.toml");
+    replace_in_file(
+        repo.path(),
+        "steerdns.toml",
+        "geoip.builtin",
+        "git.repository = 'a.git'\necs.distrust = ['192.0.2.0/24']\ngeoip.builtin",
+    );
+    let report = stdout_text(&run_diff(repo.path(), &[]));
+    assert!(report.contains("ecs.distrust") && report.contains("their own steerdns.toml"), "{report}");
+
+    replace_in_file(repo.path(), CLUSTERS_FILE, "'http'", "'htpt'");
+    assert!(!run_steerdns(&["check"], &config).status.success());
+    // A new nameserver may have unused example zones.
+    fs::remove_dir_all(repo.path().join(".git")).unwrap();
+    assert!(run_steerdns(&["check"], &config).status.success());
+}
+
 /// Indonesia has few addresses, but most of this platform's capacity.
 #[test]
 fn gates_see_a_large_market_with_few_addresses() {
@@ -257,14 +319,12 @@ fn gates_see_a_large_market_with_few_addresses() {
         policy.p.rule = [{ from.country = ['ID'], prefer = ['jkt'] }, { prefer = ['fra'] }]\n";
     let repo = platform_repo(clusters);
 
-    let by_address = &["--fail-if-moved", "5%"][..];
-    let by_size = &["--fail-if-moved", "5%", "--weight-by-size"][..];
+    let moved = &["--fail-if-moved", "5%"][..];
     let broken = &["--fail-if-broken", "--peak", "60%"][..];
     // Jakarta cannot take over from Frankfurt even in the old version.
     for (from, to, flags, error) in [
-        ("['ID']", "['BN']", by_address, None),
-        ("['ID']", "['BN']", by_size, Some("33.3% of the clients")),
-        ("['ID']", "['ID', 'UY']", by_size, None),
+        ("['ID']", "['BN']", moved, Some("33.3% of the clients")),
+        ("['ID']", "['ID', 'UY']", moved, None),
         ("capacity = 200", "capacity = 150", broken, Some("with jkt down, cluster fra is at 120%")),
         (
             "capacity = 100",
@@ -678,7 +738,9 @@ fn config_that_fails_to_load_is_reported_with_its_errors() {
     assert!(stderr.contains("nowhere") && stderr.contains("live.example.com.toml"), "{stderr}");
     run_git(dir, &["commit", "--quiet", "-am", "a mistake"]);
     run_git(dir, &["checkout", "--quiet", "HEAD~1", "--", "."]);
-    let stderr = expect_failure(&["HEAD"]);
+    let repair = stdout_text(&run_diff(dir, &["HEAD", "--fail-if-broken"]));
+    assert!(repair.starts_with("no clients move") && repair.contains("old version is `HEAD~1`"), "{repair}");
+    let stderr = expect_failure(&["HEAD~1", "HEAD"]);
     assert!(
         stderr.contains("cannot load the configuration at commit ") && stderr.contains("nowhere"),
         "{stderr}"

@@ -156,7 +156,8 @@ fn hls_viewers_spread_over_nodes_that_must_share_a_packager() {
     for (flags, needs_recipe) in [
         ("--cluster sin=192.0.2.1+2001:db8::1,192.0.2.2+2001:db8::2 --service play=hls/a.m3u8", true),
         ("--cluster sin=192.0.2.1+2001:db8::1 --service play=hls/a.m3u8", false),
-        ("--cluster sin=192.0.2.1+2001:db8::1 --cluster fra=192.0.2.2 --service play=hls/a.m3u8", true),
+        ("--cluster sin=192.0.2.1+2001:db8::1 --cluster fra=192.0.2.2 --service play=hls/a.m3u8", false),
+        ("--cluster sin=2001:db8::1 --cluster fra=192.0.2.2 --service play=hls/a.m3u8", true),
         ("--cluster sin=192.0.2.1,192.0.2.2 --service ingest=rtmp", false),
     ] {
         let dir = tempfile::tempdir().unwrap();
@@ -165,23 +166,22 @@ fn hls_viewers_spread_over_nodes_that_must_share_a_packager() {
         assert_eq!(check_diagnostics(dir.path()), [""; 0]);
 
         let services = read_file(dir.path(), "zones/live.example.com.toml");
-        assert!(
-            !["answers =", "sticky", "ipv6 = \"off"].iter().any(|key| services.contains(key)),
-            "{services}"
-        );
+        assert!(!["answers =", "sticky"].iter().any(|key| services.contains(key)), "{services}");
+        let is_uneven = flags.contains("+2001:db8::1 --cluster fra");
+        assert_eq!(services.contains("ipv6 = \"off"), is_uneven, "{services}");
     }
 }
 
 #[test]
 fn the_port_selects_a_check_that_accepts_client_errors_unless_a_path_is_given() {
-    let (any_status, any_certificate) = ("expect = { status = \"200-499\" }", "verify = false");
+    let any_status = "expect = { status = \"200-499\" }";
     let cases: [(&str, &str, &[&str]); 9] = [
         ("", "http", &["port = 80", any_status]),
-        ("@10.0.0.1:443", "https", &["port = 443", any_status, any_certificate]),
+        ("@10.0.0.1:443", "https", &["port = 443", any_status]),
         ("@10.0.0.1:443 --service a=http", "http", &["port = 80", any_status]),
-        (" --service a=:8443", "https", &["port = 8443", any_status, any_certificate]),
+        (" --service a=:8443", "https", &["port = 8443", any_status]),
         (" --service a=1935", "rtmp", &["port = 1935", "connect = false"]),
-        (" --service a=rtmps", "rtmps", &["port = 443", "connect = false", any_certificate]),
+        (" --service a=rtmps", "rtmps", &["port = 443", "connect = false"]),
         (" --service a=443/ok", "https", &["port = 443", "path = \"/ok\""]),
         (" --service a=9000/ok", "http", &["port = 9000", "path = \"/ok\""]),
         (" --service a=9000", "tcp", &["port = 9000"]),

@@ -303,7 +303,9 @@ async fn probes_with_and_without_hyper_agree() {
     .into();
     for (headers, is_valid) in [
         ("content-length: 0, 0\r\ncontent-length: 0\r\n", true),
-        ("transfer-encoding: chunked\r\ncontent-length: x\r\n", true),
+        ("transfer-encoding: chunked\r\ncontent-length: x\r\n\r\n0\r\n", true),
+        ("transfer-encoding: chunked\r\n", false),
+        ("content-length: 1\r\n", false),
         ("content-length: 0\r\ncontent-length: 1\r\n", false),
         ("content-length: +1\r\n", false),
         ("content-length:\r\n", false),

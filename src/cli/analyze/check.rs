@@ -21,7 +21,7 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns_io::load::lint_conntrack::lint_conntrack_limit;
 use steerdns_io::load::lint_permissions::lint_secret_permissions;
-use steerdns_io::load::{ConfigLoader, LoadedConfig, check_before_first_fetch};
+use steerdns_io::load::{ConfigLoader, LoadedConfig, check_before_first_fetch, find_clone};
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_server::identity::find_name_mismatch;
 use steerdns_server::listeners::xdp::check_xdp_support;
@@ -124,7 +124,8 @@ impl CheckArgs {
 
     fn validate(&self) -> CheckFindings {
         let path = self.config.path();
-        if self.tree.is_none()
+        let tree = self.tree.clone().or_else(|| find_clone(&path));
+        if tree.is_none()
             && let Some((server, mut diagnostics)) = check_before_first_fetch(&path)
         {
             diagnostics.extend(check_machine(&server));
@@ -138,7 +139,7 @@ impl CheckArgs {
                 active_commit: None,
             };
         }
-        let loader = ConfigLoader { working_copy: self.tree.as_deref(), ..ConfigLoader::new(&path) };
+        let loader = ConfigLoader { working_copy: tree.as_deref(), ..ConfigLoader::new(&path) };
         let loaded = match loader.load() {
             Ok(loaded) => loaded,
             Err(diagnostics) => return CheckFindings { diagnostics, ..CheckFindings::default() },
@@ -152,7 +153,7 @@ impl CheckArgs {
         let stored_nodes = StoredNodes::read(&loaded.server.state);
         let summary = format!("{}\n{lines}", format_summary(&loaded, &stored_nodes));
         diagnostics.extend(lint_conntrack_limit(&stored_nodes.apply_to(&Arc::new(loaded.plan)).targets));
-        let working_copy = if self.tree.is_none() { loaded.server.working_copy.as_deref() } else { None };
+        let working_copy = if tree.is_none() { loaded.server.working_copy.as_deref() } else { None };
         let commit_id = working_copy.and_then(|path| path.file_name()?.to_str());
         let active_commit = commit_id.map(|id| short_commit_id(id).to_owned());
         CheckFindings { diagnostics, summary: Some(summary), delegation: findings, active_commit }

@@ -41,11 +41,14 @@ use steerdns_core::observability::expectation::spec::Expectation;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::disk::local_file_system;
-use steerdns_io::load::{ConfigLoader, EarlierLoad, LoadedConfig};
+use steerdns_io::load::{ConfigLoader, EarlierLoad, LoadedConfig, find_clone};
 use steerdns_io::state;
 
 /// Maximum number of services that the note on dropped load names. The rest are only counted.
 const DROPPED_LISTED_MAX: usize = 5;
+/// How many commits before an invalid old version are tried.
+const ANCESTORS_MAX: usize = 20;
+const SERVER_SETTINGS_NOTE: &str = "nameservers with `[git]` do not take server settings from the repository, so change their own steerdns.toml too";
 
 /// Show how a configuration change affects clients.
 ///
@@ -73,13 +76,12 @@ pub(crate) struct DiffArgs {
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
     /// Fail if more than this percentage of a service's clients move to another cluster; clients are counted
-    /// by IP address, or by queries with --live
+    /// both by IP address and by cluster size, or by queries with --live
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
-    /// For --fail-if-moved, weight clients by the size of their cluster in the old version instead of by IP address:
-    /// its `capacity`, or else the weights of its nodes
-    #[arg(long)]
-    weight_by_size: bool,
+    /// Has no effect
+    #[arg(long = "weight-by-size", hide = true)]
+    _weight_by_size: bool,
     /// Fail if the new version breaks a guarantee that the old version met, such as that every client gets an
     /// answer
     #[arg(long)]
@@ -115,7 +117,7 @@ impl DiffArgs {
     }
 
     fn compare_versions(&self) -> Result<ExitCode, String> {
-        let mut old = self.load_version(&self.old, None)?;
+        let (mut old, base_note) = self.load_old_version()?;
         let earlier = Some(old.as_earlier_load());
         let mut new = match &self.new {
             Some(new) => self.load_version(new, earlier)?,
@@ -174,7 +176,10 @@ impl DiffArgs {
                 print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
         };
-        print_dropped_load(&old.plan, &new.plan, self.format);
+        let git_note = (!change.settings.is_empty()).then(|| SERVER_SETTINGS_NOTE.to_owned());
+        for note in [base_note, git_note, describe_dropped_load(&old.plan, &new.plan)].into_iter().flatten() {
+            print_note(&note, self.format);
+        }
 
         let reasons = self.threshold_violations(&change);
         for reason in &reasons {
@@ -186,6 +191,27 @@ impl DiffArgs {
     /// Returns the `--tree` directory: a working copy of the Git repository that the zones come from.
     fn working_copy(&self) -> Option<&Path> {
         self.tree.as_deref()
+    }
+
+    /// Nameservers reject an invalid commit, so its repair is compared with the last valid one. A note then says so.
+    fn load_old_version(&self) -> Result<(ConfigVersion, Option<String>), String> {
+        let error = match self.load_version(&self.old, None) {
+            Ok(version) => return Ok((version, None)),
+            Err(error) if Path::new(&self.old).exists() => return Err(error),
+            Err(error) => error,
+        };
+
+        for generation in 1..=ANCESTORS_MAX {
+            let ancestor = format!("{}~{generation}", self.old);
+            if let Ok(version) = self.load_version(&ancestor, None) {
+                let note = format!(
+                    "`{}` is invalid, so the old version is `{ancestor}`, the last valid one",
+                    self.old
+                );
+                return Ok((version, Some(note)));
+            }
+        }
+        Err(error)
     }
 
     /// `name` is a directory, a steerdns.toml, or a git revision.
@@ -253,18 +279,22 @@ impl DiffArgs {
     }
 
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
-        let mut violations = Vec::new();
-        let (group, moved, subject, basis) = match change.queries {
-            Some(queries) => (change.most_moved_group(), queries, "the queries for", ""),
-            None if self.weight_by_size => (
-                change.most_moved_group_by_size(),
-                change.by_size,
-                "the clients of",
-                " (weighted by cluster size)",
-            ),
-            None => (change.most_moved_group(), change.moved, "the clients of", " (counted by address)"),
+        let measures = match change.queries {
+            Some(queries) => vec![(change.most_moved_group(), queries, "the queries for", "")],
+            None => vec![
+                (change.most_moved_group(), change.moved, "the clients of", " (counted by address)"),
+                (
+                    change.most_moved_group_by_size(),
+                    change.by_size,
+                    "the clients of",
+                    " (weighted by cluster size)",
+                ),
+            ],
         };
-        if let Some(group) = group {
+
+        let mut violations = Vec::new();
+        for (group, moved, subject, basis) in measures {
+            let Some(group) = group else { continue };
             let violation =
                 check_moved_limit(self.fail_if_moved, moved, &format!("{subject} {}", group.format_names()));
             violations.extend(violation.map(|message| message + basis));
@@ -366,6 +396,7 @@ impl DiffArgs {
 
         let loaded = ConfigLoader {
             working_copy: tree,
+            find_active_copy: &|_| find_clone(config),
             adjust: &adjust,
             earlier_load,
             ..ConfigLoader::from_file_system(disk, config)
@@ -400,8 +431,8 @@ impl DiffArgs {
     }
 }
 
-/// Prints which services' load is missing from the overload checks of `new`, if any.
-fn print_dropped_load(old: &Plan, new: &Plan, format: ImpactFormat) {
+/// Says which services' load is missing from the overload checks of `new`, if any.
+fn describe_dropped_load(old: &Plan, new: &Plan) -> Option<String> {
     let has_capacity = new
         .inventory
         .clusters
@@ -409,17 +440,20 @@ fn print_dropped_load(old: &Plan, new: &Plan, format: ImpactFormat) {
         .any(|cluster| !cluster.is_elastic && cluster.total_capacity().is_some());
     let services = find_dropped_services(old, new);
     if !has_capacity || services.is_empty() {
-        return;
+        return None;
     }
 
-    let note = format!(
+    Some(format!(
         "the overload checks omit the load of {}, because no service takes over those clients; if they will use \
          another service, add a CNAME to that service",
         join_truncated(services, DROPPED_LISTED_MAX)
-    );
+    ))
+}
+
+fn print_note(note: &str, format: ImpactFormat) {
     match format {
         ImpactFormat::Text => _ = print_stdout(format!("\nnote: {note}\n")),
-        ImpactFormat::Markdown => _ = print_stdout(format!("\n**Note:** {}\n", escape_sentence(&note))),
+        ImpactFormat::Markdown => _ = print_stdout(format!("\n**Note:** {}\n", escape_sentence(note))),
         ImpactFormat::Json => eprintln!("steerdns: {note}"),
     }
 }
@@ -434,10 +468,10 @@ fn query_key(expectation: &Expectation, format_target: impl Fn(&NodeSelector) ->
 fn describe_settings(server: &ServerConfig, table: Option<BuiltinTable>) -> BTreeMap<&'static str, String> {
     let table = BuiltinTable::ALL.into_iter().find(|(_, candidate)| Some(*candidate) == table);
     let losses = RemovalPolicy::ALL.into_iter().find(|(_, policy)| *policy == server.reload.removal_policy);
-    BTreeMap::from([
-        ("geoip.builtin", table.map_or("unused", |(keyword, _)| keyword).into()),
-        ("reload.losses", losses.map_or("", |(keyword, _)| keyword).into()),
-    ])
+    let mut settings = BTreeMap::from(server.describe_location_settings());
+    settings.insert("geoip.builtin", table.map_or("unused", |(keyword, _)| keyword).into());
+    settings.insert("reload.losses", losses.map_or("", |(keyword, _)| keyword).into());
+    settings
 }
 
 /// Recomputes `change`, which assumes that all nodes are healthy, with the running server's health and

@@ -36,7 +36,7 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 use steerdns_core::topology::cluster::Inventory;
 use steerdns_core::topology::geo::location_table::LocationTable;
-use steerdns_io::load::ConfigLoader;
+use steerdns_io::load::{ConfigLoader, find_clone};
 
 /// Simulate a failure, or inject one with --real.
 ///
@@ -139,7 +139,8 @@ impl DrillArgs {
 
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
-        let loaded = ConfigLoader::new(config).load();
+        let clone = find_clone(config);
+        let loaded = ConfigLoader { working_copy: clone.as_deref(), ..ConfigLoader::new(config) }.load();
         let loaded = loaded.map_err(|diagnostics| {
             DrillError::Failed(render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
         })?;

@@ -248,7 +248,7 @@ impl InitArgs {
         }
         let has_hls = starter.services.iter().any(|service| service.kind == "hls");
         if has_hls
-            && (starter.clusters.iter().any(|cluster| cluster.nodes.len() > 1) || starter.has_partial_ipv6())
+            && (starter.clusters.iter().any(|cluster| cluster.nodes.len() > 1) || starter.mixes_clusters())
         {
             report += "\nAn HLS player can switch nodes at any time, so the nodes that it can get must share one packager.\n\
                        See \"HLS caches\" in docs/media-servers.md, and mediamtx/hls-cache.conf in /usr/share/steerdns or packaging.\n";

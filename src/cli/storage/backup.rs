@@ -1,5 +1,9 @@
 //! `steerdns backup`: saves the configuration and state to an archive.
 
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -35,6 +39,12 @@ impl BackupArgs {
     /// If the destination is `-`, writes only the archive to standard output.
     pub(crate) fn run(self) -> ExitCode {
         let output = if self.to == Path::new("-") { None } else { Some(&*self.to) };
+        if output.is_none()
+            && let Err(error) = restrict_redirected_file()
+        {
+            eprintln!("steerdns: cannot make the output file private: {error}; run `chmod 600` on it");
+        }
+
         let summary = match create_backup(&self.config.path(), output, self.databases) {
             Ok(summary) => summary,
             Err(message) => return report_failure(message),
@@ -73,4 +83,14 @@ impl BackupArgs {
         }
         print_stdout(report)
     }
+}
+
+/// The shell creates a file with the user's umask, but the archive contains private keys.
+fn restrict_redirected_file() -> io::Result<()> {
+    let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = stdout.metadata()?;
+    if metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
+        stdout.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(())
 }

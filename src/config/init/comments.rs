@@ -15,7 +15,6 @@ pub(super) struct TemplateComments {
     pub(super) any_status: &'static str,
     /// Continues `any_status` in an `http` check.
     pub(super) https_redirect: &'static str,
-    pub(super) any_certificate: &'static str,
     pub(super) handshake_only: &'static str,
     pub(super) location: &'static str,
     pub(super) probe: &'static str,
@@ -44,14 +43,13 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
          a `path` setting",
     https_redirect: ". A redirect to HTTPS passes even if the backend is down, so use `--service play=https` for \
          such nodes",
-    any_certificate: "accepts any certificate; remove this line to require a valid certificate",
     handshake_only: "any RTMP handshake passes; to check an application, replace this line with \
          an `app` setting",
     location: "latitude, longitude",
     probe: "A node's `probe` key sends its health checks to an address other than the one in DNS responses.",
     services: "Services. Each client is routed to the nearest healthy cluster unless a rule applies \
                (docs/routing.md).",
-    ipv6: "answers AAAA queries from the nearest cluster that has IPv6; use \"off\" to disable AAAA answers",
+    ipv6: "some clusters lack IPv6: \"off\" disables AAAA answers, and \"far\" uses the nearest cluster that has it",
     backup: "a second name with each client's next cluster, for backup URLs",
     zone: "Static records. The parent zone needs the same NS records and glue addresses.",
     serial: "serial, refresh, retry, expire, negative caching TTL",
@@ -71,12 +69,11 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     tcp: "只探测端口；`http`、`hls`、`rtmp` 还能发现进程假死",
     any_status: "5xx 和假死算故障，403、404 不算；如需要求 200-299，把这一行换成 `path`",
     https_redirect: "。跳转到 HTTPS 的节点即使后端故障也会通过，请改用 `--service play=https`",
-    any_certificate: "接受任何证书；删除这一行则校验证书",
     handshake_only: "完成 RTMP 握手即健康，假死即故障；如需检查应用，把这一行换成 `app`",
     location: "纬度, 经度",
     probe: "`probe` 是探测地址，可以与解析返回的地址不同。",
     services: "调度域名：默认把观众解析到最近的健康集群，也可以配置规则（docs/routing.md）。",
-    ipv6: "部分集群没有 IPv6：AAAA 返回最近的有 IPv6 的集群；也可设为 \"off\"",
+    ipv6: "部分集群没有 IPv6：\"off\" 不返回 AAAA，\"far\" 返回最近的有 IPv6 的集群",
     backup: "备用域名，返回每个客户端的下一个集群，用作备用地址",
     zone: "静态记录。父域里要配置同样的 NS 记录和 glue 记录。",
     serial: "序列号、刷新、重试、过期、否定缓存 TTL",

@@ -102,10 +102,6 @@ impl InitConfig {
             }
             (None, _) => {}
         }
-
-        if service.path.is_none() && matches!(kind, "https" | "tls" | "rtmps") {
-            lines.push(append_comment("verify = false", comments.any_certificate));
-        }
         lines.join("\n") + "\n"
     }
 
@@ -171,14 +167,24 @@ impl InitConfig {
             }
 
             if self.has_partial_ipv6() {
-                text += &format!("{}\n", append_comment("ipv6 = \"far\"", comments.ipv6));
+                let mode = if self.has_ipv6_only_cluster() { "far" } else { "off" };
+                text += &format!("{}\n", append_comment(format!("ipv6 = \"{mode}\""), comments.ipv6));
             }
         }
         text
     }
 
-    /// Returns whether only some clusters have IPv6, so that a client can get one cluster for each family.
-    pub fn has_partial_ipv6(&self) -> bool {
+    /// Returns whether a client can get one cluster for each address family.
+    pub fn mixes_clusters(&self) -> bool {
+        self.has_partial_ipv6() && self.has_ipv6_only_cluster()
+    }
+
+    fn has_ipv6_only_cluster(&self) -> bool {
+        let mut clusters = self.clusters.iter();
+        clusters.any(|cluster| cluster.nodes.iter().flat_map(|node| &node.addresses).all(IpAddr::is_ipv6))
+    }
+
+    fn has_partial_ipv6(&self) -> bool {
         let has_ipv6 = |cluster: &InitCluster| {
             cluster.nodes.iter().flat_map(|node| &node.addresses).any(IpAddr::is_ipv6)
         };

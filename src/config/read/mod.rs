@@ -143,6 +143,8 @@ pub fn list_server_paths(source: &SourceFile) -> Vec<(String, PathBuf)> {
 
 const NO_CONFIG_HINT: &str = "run `steerdns init` to create a configuration, use `--config FILE` to specify \
                               another path, or try `steerdns demo`";
+/// The code of the warning that the repository's steerdns.toml differs from the server's.
+pub const IGNORED_SETTINGS_CODE: &str = "ignored_settings";
 pub const NO_COMMIT_HINT: &str = "start the server or run `steerdns replace` to fetch the repository, or use \
                                   `steerdns check --tree DIR` to check a working copy";
 
@@ -191,6 +193,7 @@ impl ConfigReader<'_> {
                 }
                 return None;
             };
+            self.diagnostics.extend(self.compare_with_repository_copy(&server, git, &tree));
             self.checkout_dir = Some(tree.clone());
             server.set_working_copy(tree);
         }
@@ -222,6 +225,34 @@ impl ConfigReader<'_> {
         let zones = self.read_zones(&directory, &names);
         let includes = self.read_referenced_files(&server, &clusters, &zones);
         Some(ParsedConfig { server, clusters, zones, includes })
+    }
+
+    /// Reviews use the repository's copy of steerdns.toml, so they predict wrong answers if it locates clients differently.
+    fn compare_with_repository_copy(
+        &self,
+        server: &ServerConfig,
+        git: &SpannedValue<GitConfig>,
+        tree: &Path,
+    ) -> Option<Diagnostic> {
+        let path = tree.join("steerdns.toml");
+        let text = String::from_utf8((self.lint_fs.read_file)(&path).ok()?).ok()?;
+        let source = Arc::new(SourceFile { path: path.to_string_lossy().into(), text });
+        let copy = server::parse_server_config(&source, &mut Vec::new());
+
+        let pairs = server.describe_location_settings().into_iter().zip(copy.describe_location_settings());
+        let differences: Vec<String> = pairs
+            .filter(|(own, copied)| own != copied)
+            .map(|((key, own), (_, copied))| format!("`{key}` is {copied} there, but {own} here"))
+            .collect();
+        if differences.is_empty() {
+            return None;
+        }
+
+        let message =
+            format!("the repository's steerdns.toml has no effect, and differs: {}", differences.join("; "));
+        let warning =
+            Diagnostic::warning(git.span.clone(), message).with_hint("make the same change in both files");
+        Some(Diagnostic { code: Some(IGNORED_SETTINGS_CODE), ..warning })
     }
 
     fn missing_checkout_error(&self, git: &SpannedValue<GitConfig>) -> Diagnostic {

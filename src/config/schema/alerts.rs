@@ -110,8 +110,8 @@ static RECEIVER: TableSchema = TableSchema::new(&[
         "alerts",
         NonEmptyList(&Text("alert name", "ClusterDown")),
         "",
-        "Names of the alerts to send to this receiver. By default, all alerts except `SegmentsDiffer` are \
-         sent. With `ClusterDown`, also list `AllDown`, which suppresses it. The [runbook](runbook.md) lists \
+        "Names of the alerts to send to this receiver. It also gets those that suppress them. By default, all alerts \
+         are sent. The [runbook](runbook.md) lists \
          the alert names.",
     ),
     optional_key(

@@ -305,9 +305,9 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
     optional_key(
         "rejected",
         Enum(&["succeeds", "fails"]),
-        "succeeds",
-        "Result of the probe when the server rejects the stream ID. If `publish` or `passphrase_file` is \
-         set, the default is `fails`.",
+        "fails",
+        "Result of the probe when the server rejects the stream ID. A rejection because of a full listener backlog \
+         always fails.",
     )
     .for_kinds(&["srt"]),
     required_key("name", Text("name", "www.example.com"), "Name to query.").for_kinds(&["dns"]),
@@ -348,7 +348,7 @@ pub(super) static CHECK: TableSchema = TableSchema::new(&[
         "expect",
         ValueType::Table(&EXEC_EXPECT),
         "",
-        "Expected result. Without this key, the program must be a Nagios-style plugin.",
+        "Expected result. Without this key, status 0 passes, and so does the [WARNING of a Nagios-style plugin](formats.md#scripts).",
     )
     .for_kinds(&["exec"]),
     optional_key(

@@ -456,7 +456,7 @@ static RRL: TableSchema = TableSchema::new(&[
     optional_key(
         "slip",
         Integer(0, 100),
-        "2",
+        "1",
         "How often a rate-limited response is truncated instead of dropped. Truncation lets legitimate \
          clients retry over TCP. For example, a value of 2 truncates every second rate-limited response, \
          and 0 drops them all.",
@@ -574,9 +574,9 @@ static ADMIN: TableSchema = TableSchema::new(&[
     optional_key(
         "read",
         Enum(&["anyone", "token"]),
-        "anyone",
+        "",
         "Access control for read-only requests. `anyone` allows them without authentication, and `token` \
-         requires an API token.",
+         requires an API token. By default, only clients with a public address need one, except for `/metrics`.",
     ),
     optional_key(
         "token",

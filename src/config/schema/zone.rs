@@ -438,8 +438,9 @@ static EXPOSE: TableSchema = TableSchema::new(&[
         "check",
         Text("check", "edge"),
         "",
-        "Health check that determines which nodes are returned for a cluster's hostname. If no service \
-         runs this health check on a cluster, the cluster's own `check` is used instead.",
+        "Health check that determines which nodes are returned for a cluster's hostname. By default, or if no service \
+         runs it on a cluster, the cluster's own `check` applies, or else that of a service that uses the cluster, \
+         preferably one over HTTP.",
     ),
     optional_key("ttl", TTL, DEFAULT_TTL, "TTL of the records for cluster and node hostnames."),
 ]);

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use crate::diagnostic::SourceSpan;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
-use steerdns_core::authority::plan::access::AdminRole;
+use steerdns_core::authority::plan::access::{AdminRole, ReadPolicy};
 
 /// The parsed access settings of the admin listener. Token files have not been read.
 #[derive(Clone, Debug, Default)]
 pub struct RawAdminAccess {
     pub tokens: Vec<RawAdminToken>,
-    /// The span of `read = "token"`; `None` if read-only requests need no token.
+    pub read_policy: ReadPolicy,
+    /// The span of `read = "token"`, if that is set.
     pub read_auth_span: Option<SourceSpan>,
 }
 
@@ -25,12 +26,15 @@ pub struct RawAdminToken {
 }
 
 pub(super) fn parse_admin_access(table: &mut TableReader<'_>) -> RawAdminAccess {
-    let read = table.peek("read");
-    let read_requires_token = table.take_enum("read", &[("anyone", false), ("token", true)]);
+    let read = table.take("read");
+    let policies = [("anyone", ReadPolicy::Anyone), ("token", ReadPolicy::Token)];
+    let read_policy = read.as_ref().and_then(|value| value.parse_enum(&policies)).unwrap_or_default();
+    let read_auth_span = if read_policy == ReadPolicy::Token { read.map(|value| value.span) } else { None };
+
     let push = table.take("push_token_file").and_then(|value| value.parse_path());
     let push = push.map(|file| RawAdminToken { name: "push_token_file".into(), role: AdminRole::Push, file });
     let tokens = push.into_iter().chain(table.take_named_entries("token", parse_admin_token)).collect();
-    RawAdminAccess { tokens, read_auth_span: read.filter(|_| read_requires_token).map(|value| value.span) }
+    RawAdminAccess { tokens, read_policy, read_auth_span }
 }
 
 fn parse_admin_token(value: &ConfigValue<'_>) -> Option<RawAdminToken> {

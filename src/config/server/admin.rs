@@ -7,6 +7,7 @@ use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::server::access::{RawAdminAccess, parse_admin_access};
 use crate::text::values::parse_listen_address;
 use crate::text::wording::invalid_key_reason;
+use steerdns_core::authority::plan::access::ReadPolicy;
 use steerdns_core::steering::client::unroutable_prefix_len;
 
 /// The settings of the admin listener.
@@ -40,9 +41,14 @@ pub(super) fn parse_admin(
                 .with_related(conflict.span.clone(), "DNS listen address defined here"),
         );
     } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
-        let message = match access.read_auth_span {
-            Some(_) => format!("API tokens sent to `{address}` are not encrypted and can be intercepted"),
-            None => {
+        let message = match access.read_policy {
+            ReadPolicy::Token => {
+                format!("API tokens sent to `{address}` are not encrypted and can be intercepted")
+            }
+            ReadPolicy::PrivateClients => {
+                format!("`/metrics` is available without authentication to anyone who can reach `{address}`")
+            }
+            ReadPolicy::Anyone => {
                 format!(
                     "`/metrics` and `/status` are available without authentication to anyone who can \
                      reach `{address}`"

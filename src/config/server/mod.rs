@@ -126,6 +126,25 @@ impl ServerConfig {
         keys.chain(cookies).chain(tokens).chain(&self.check_secrets)
     }
 
+    /// Returns the keys that locate clients, with their values. Files have only their names, because a copy of
+    /// steerdns.toml may keep them elsewhere.
+    pub fn describe_location_settings(&self) -> [(&'static str, String); 4] {
+        let builtin = BuiltinTable::ALL.into_iter().find(|(_, table)| *table == self.geoip.builtin);
+        let [databases, geofeeds] = [&self.geoip.databases, &self.geoip.geofeeds].map(|paths| {
+            let names: Vec<_> = paths.iter().filter_map(|path| path.value.file_name()).collect();
+            format!("{names:?}")
+        });
+        let mut distrust: Vec<String> = self.ecs_distrust.iter().map(ToString::to_string).collect();
+        distrust.sort();
+
+        [
+            ("geoip.builtin", builtin.map_or("", |(keyword, _)| keyword).into()),
+            ("geoip.databases", databases),
+            ("geoip.geofeeds", geofeeds),
+            ("ecs.distrust", format!("{distrust:?}")),
+        ]
+    }
+
     /// Resolves the relative paths of the zone directory, GeoIP databases and geofeeds against
     /// `working_copy`.
     pub(crate) fn set_working_copy(&mut self, working_copy: PathBuf) {

@@ -50,5 +50,5 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
     }
 
     let tokens = tokens.into_iter().map(|(granted, _)| granted).collect();
-    AdminAccess { tokens, requires_read_token: raw.read_auth_span.is_some() }
+    AdminAccess { tokens, read_policy: raw.read_policy }
 }

@@ -32,16 +32,12 @@ const ANSWERS_MAX: u8 = 8;
 /// A cluster name becomes a health-checked service, or static records if `clusters` is `plain` or there is no
 /// check. A node name becomes static records.
 pub(super) fn add_exposed_names(config: &mut ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
-    let ParsedConfig { server, clusters, zones, .. } = config;
+    let ParsedConfig { clusters, zones, .. } = config;
     let key_index = KeyIndex::new(clusters);
-    let has_https_listener = server.https.as_ref().is_some_and(|https| !https.value.listen.is_empty());
     for zone in zones {
         let Some(mut expose) = zone.steering.expose.clone() else { continue };
         // Report an unknown check once, not for each cluster.
         expose.check = expose.check.filter(|check| key_index.resolve_check(check, diagnostics).is_some());
-        if has_https_listener {
-            diagnostics.extend(find_unchecked_cluster(&expose, &zone.steering, clusters));
-        }
         let exposed = ExposedNames::generate(&expose, zone, clusters, diagnostics);
         let taken = find_conflicting_names(&exposed, zone, &expose.span, diagnostics);
         let plain = exposed.static_records.into_iter().filter(|(name, _)| !taken.contains(name));
@@ -97,40 +93,26 @@ fn can_select_cluster(
     listed.is_none_or(|listed| listed.value.iter().any(matches_cluster))
 }
 
-/// Warns if a cluster has no check of its own, so that its exposed name would resolve to failed nodes too.
-/// Warns only if a service in `zone` checks it over HTTP, which suggests that media players use it.
-fn find_unchecked_cluster(
-    expose: &RawExposeConfig,
-    zone: &ZoneConfig,
+/// Returns the check of a service in `zone` that can select the cluster. Prefers one over HTTP, because players are what
+/// uses cluster names.
+fn find_service_check<'z>(
+    cluster: &RawCluster,
+    zone: &'z ZoneConfig,
     file: &ClustersConfig,
-) -> Option<Diagnostic> {
-    // Players fetch media over HTTP.
-    let is_http_check = |key: &Arc<str>| {
-        let check = file.checks.iter().find(|check| check.key.value == *key);
-        check.is_some_and(|raw| matches!(raw.check.kind, CheckKind::Http(_) | CheckKind::Https(..)))
-    };
-    if expose.cluster_answers == ClusterAnswerMode::Plain || expose.check.is_some() {
+) -> Option<&'z SpannedValue<Arc<str>>> {
+    if cluster.check.is_some() || cluster.nodes.is_empty() && cluster.discovery.is_none() {
         return None;
     }
-    let (cluster, check) = zone.services.iter().find_map(|service| {
-        let check = service.check.as_ref().filter(|check| is_http_check(&check.value))?;
-        let is_unchecked = |cluster: &&RawCluster| {
-            cluster.check.is_none()
-                && cluster.nodes.len() > 1
-                && can_select_cluster(service, cluster, zone, file)
-        };
-        Some((file.clusters.iter().find(is_unchecked)?, check))
-    })?;
-    let message = format!(
-        "cluster `{}` has no health check, so its exposed hostname resolves to all of its nodes, even \
-         if they are down",
-        cluster.key.value
-    );
-    let hint = format!(
-        "add a health check to `expose`, as in `expose = {{ names = \"clusters\", check = \"{}\" }}`",
-        check.value
-    );
-    Some(Diagnostic::warning(expose.span.clone(), message).with_hint(hint))
+
+    let services = zone.services.iter().filter(|service| can_select_cluster(service, cluster, zone, file));
+    let checks = services.filter_map(|service| {
+        let key = service.check.as_ref()?;
+        Some((key, &file.checks.iter().find(|raw| raw.key.value == key.value)?.check.kind))
+    });
+    let preferred = checks.min_by_key(|(_, kind)| {
+        !matches!(kind, CheckKind::Http(_) | CheckKind::Https(..) | CheckKind::Hls(_) | CheckKind::Flv(_))
+    });
+    preferred.map(|(key, _)| key)
 }
 
 /// The names that `expose` adds to one zone.
@@ -198,6 +180,8 @@ impl ExposedNames {
             let check = check.filter(|_| {
                 checked_services.iter().any(|service| can_select_cluster(service, cluster, zone, file))
             });
+            let check = check.or_else(|| find_service_check(cluster, zone, file));
+
             // Static records cannot follow an inventory.
             let has_inventory = cluster.discovery.is_some();
             if (expose.cluster_answers == ClusterAnswerMode::Steered || has_inventory)

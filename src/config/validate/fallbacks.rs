@@ -11,15 +11,15 @@ use steerdns_core::base::text::format_and_more;
 use steerdns_core::steering::rules::{ClientMatch, Policy, RuleOrder};
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
 
+/// The errors fail `check` and a reload, but not a start.
 pub(super) fn check_fallbacks(
     inventory: &Inventory,
     policies: &PolicyTable<'_>,
     services: &[ResolvedService<'_>],
-    diagnostics: &mut Vec<Diagnostic>,
-) {
+) -> Vec<Diagnostic> {
     let fallbacks: HashSet<ClusterId> = services.iter().filter_map(ResolvedService::fallback).collect();
     if fallbacks.is_empty() {
-        return;
+        return Vec::new();
     }
 
     let mut ordinary_sites = HashSet::new();
@@ -36,6 +36,7 @@ pub(super) fn check_fallbacks(
         }
     }
 
+    let mut errors = Vec::new();
     for (id, mut users) in implicit_users {
         users.retain(|service| service.fallback() == Some(id) || !ordinary_sites.contains(&id));
         let Some(first) = users.first() else { continue };
@@ -46,8 +47,9 @@ pub(super) fn check_fallbacks(
             format_and_more(users.len() - 1)
         );
         let hint = format!("set `clusters` for each service, and omit `{key}` if it is only for outages");
-        diagnostics.push(Diagnostic::note(first.raw.owner.span.clone(), message).with_hint(hint));
+        errors.push(Diagnostic::error(first.raw.owner.span.clone(), message).with_hint(hint));
     }
+    errors
 }
 
 fn is_named(policy: &Policy, id: ClusterId) -> bool {

@@ -108,6 +108,8 @@ pub struct ValidatedConfig {
     pub exposed_names: HashSet<Name>,
     /// The expectations of all zones.
     pub expectations: Vec<RawExpectation>,
+    /// Errors that count as failed expectations.
+    pub ambiguous_fallbacks: Vec<Diagnostic>,
     /// The alert receivers, and when they are notified.
     pub alerts: AlertingConfig,
     /// The hooks that disconnect the clients of drained or failed nodes.
@@ -167,7 +169,7 @@ pub(crate) fn validate_config(
     );
     external_targets::check_external_targets(&config, &inventory, &policies, &services, diagnostics);
     external_targets::note_unprobed_names(&inventory, &checks, &policies, &services, diagnostics);
-    fallbacks::check_fallbacks(&inventory, &policies, &services, diagnostics);
+    let ambiguous_fallbacks = fallbacks::check_fallbacks(&inventory, &policies, &services);
     unused::check_unused(&config, &policies, &services, diagnostics);
     expectations::check_expectations(
         &config,
@@ -267,6 +269,7 @@ pub(crate) fn validate_config(
         parts,
         exposed_names,
         expectations,
+        ambiguous_fallbacks,
         alerts: config.includes.alerts,
         eviction_hooks: config.includes.eviction_hooks,
         spans,

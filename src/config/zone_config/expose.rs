@@ -15,7 +15,7 @@ pub struct RawExposeConfig {
     /// How queries for `<cluster>.<zone>` are answered.
     pub cluster_answers: ClusterAnswerMode,
     /// The check for the names of clusters that a service with this check can choose. Other clusters use
-    /// their own check, as do all clusters if this is `None`.
+    /// their own check, or else that of a service.
     pub check: Option<SpannedValue<Arc<str>>>,
     /// The TTL for these names, in seconds. A default value has the span of `expose`.
     pub ttl_secs: SpannedValue<u32>,
@@ -24,7 +24,7 @@ pub struct RawExposeConfig {
 /// How queries for a cluster's name are answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterAnswerMode {
-    /// The nodes that are up, or all nodes if neither `expose` nor the cluster has a check.
+    /// The nodes that are up, or all nodes if no check applies to the cluster.
     Steered,
     /// All nodes, up or down.
     Plain,

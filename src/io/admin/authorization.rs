@@ -200,6 +200,11 @@ async fn authorize(
     let AdminPeer::Http(address, _) = &peer else { return Ok((peer, None)) };
     check_host(parts, backend.allowed_hosts())?;
     reject_cross_site(&parts.headers, request_authority(parts), backend.allowed_hosts())?;
+    if role == AdminRole::Read && parts.uri.path() == "/metrics" && backend.authenticator().has_open_metrics()
+    {
+        return Ok((peer, None));
+    }
+
     let token = presented_token(&parts.headers, role);
     let token_name = backend.authenticator().authorize(role, token.as_deref(), address.ip())?;
     Ok((peer, token_name))

@@ -111,7 +111,7 @@ mod tests {
         let granted =
             |name: &str, role| AdminToken { name: name.into(), role, token: HashedToken::new(name) };
         let tokens = vec![granted("secret", AdminRole::Push), granted("ana", AdminRole::Operate)];
-        let access = Arc::new(AdminAccess { tokens, requires_read_token: false });
+        let access = Arc::new(AdminAccess { tokens, ..AdminAccess::default() });
         Arc::new(TestBackend {
             allowed_hosts: vec!["admin".into()],
             authenticator: TokenAuthenticator::new(move || Arc::clone(&access), drop),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use axum::http::{StatusCode, header};
 
 use super::problem::ApiError;
-use steerdns_core::authority::plan::access::{AdminAccess, AdminRole};
+use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, ReadPolicy};
 use steerdns_core::base::lock::lock_ignore_poison;
 
 /// How many invalid tokens a client may send in a burst. Further ones get status 429 and are neither counted
@@ -75,11 +75,16 @@ impl TokenAuthenticator {
         (self.access)().has_token_for(AdminRole::Operate)
     }
 
+    pub(crate) fn has_open_metrics(&self) -> bool {
+        (self.access)().read_policy != ReadPolicy::Token
+    }
+
     /// Unlike [`TokenAuthenticator::authorize`], does not count an invalid token as a failed attempt.
-    pub(crate) fn may_read(&self, token: Option<&str>) -> bool {
+    pub(crate) fn may_read(&self, token: Option<&str>, client_ip: IpAddr) -> bool {
         let access = (self.access)();
         let granted = token.and_then(|token| access.authenticate(token));
-        !access.requires_read_token || granted.is_some_and(|granted| granted.role.permits(AdminRole::Read))
+        !access.read_policy.requires_token(client_ip)
+            || granted.is_some_and(|granted| granted.role.permits(AdminRole::Read))
     }
 
     /// Checks that `token` grants `required_role`. Returns the token's name, or `None` if the role requires
@@ -91,7 +96,7 @@ impl TokenAuthenticator {
         client_ip: IpAddr,
     ) -> Result<Option<Arc<str>>, ApiError> {
         let access = (self.access)();
-        if required_role == AdminRole::Read && !access.requires_read_token {
+        if required_role == AdminRole::Read && !access.read_policy.requires_token(client_ip) {
             return Ok(None);
         }
 
@@ -205,12 +210,35 @@ mod tests {
             granted("eye", AdminRole::Read),
             granted("srs", AdminRole::Push),
         ];
-        let access = Arc::new(AdminAccess { tokens, requires_read_token: is_closed });
+        let read_policy = if is_closed { ReadPolicy::Token } else { ReadPolicy::Anyone };
+        let access = Arc::new(AdminAccess { tokens, read_policy });
         let reports = Arc::clone(reports);
         TokenAuthenticator::new(
             move || Arc::clone(&access),
             move |report| reports.lock().unwrap().push(report),
         )
+    }
+
+    #[test]
+    fn by_default_only_public_clients_need_a_token_to_read() {
+        let authenticator = TokenAuthenticator::new(Arc::default, |_| {});
+        assert!(authenticator.has_open_metrics());
+        for (client, may_read) in [
+            ("127.0.0.1", true),
+            ("::ffff:10.0.0.7", true),
+            ("fd00::7", true),
+            ("175.139.142.7", false),
+            ("::ffff:175.139.142.7", false),
+            ("2600::7", false),
+        ] {
+            let client_ip = client.parse().unwrap();
+            assert_eq!(
+                authenticator.authorize(AdminRole::Read, None, client_ip).is_ok(),
+                may_read,
+                "{client}"
+            );
+            assert_eq!(authenticator.may_read(None, client_ip), may_read, "{client}");
+        }
     }
 
     #[test]

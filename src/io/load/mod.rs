@@ -46,7 +46,7 @@ use self::map_cache::{CachedDatabaseInfo, MapCache, MapCacheUpdate, request_tabl
 use self::maps::{LoadedMaps, MapLoader};
 use self::request_tables::RequestTables;
 use steerdns_config::diagnostic::{Diagnostic, Severity, SourceFile, has_errors};
-use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, SecretFiles, read_server_files};
+use steerdns_config::read::{FileSystem, NO_COMMIT_HINT, SecretFiles, parent_directory, read_server_files};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 use steerdns_config::tables::rtt;
@@ -239,6 +239,7 @@ impl<'a> ConfigLoader<'a> {
             server,
             mut parts,
             expectations,
+            ambiguous_fallbacks,
             alerts,
             eviction_hooks,
             spans,
@@ -306,7 +307,8 @@ impl<'a> ConfigLoader<'a> {
                 &mut diagnostics,
             );
         }
-        let results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
+        let mut results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
+        results.failures.extend(ambiguous_fallbacks);
 
         let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");
         let timings = LoadTimings {
@@ -427,6 +429,15 @@ fn resolve_active_copy(git: &GitConfig) -> Option<PathBuf> {
     fs::canonicalize(git.directory.join(CURRENT_LINK)).ok()
 }
 
+/// Returns the directory of a steerdns.toml with `[git]`, if that is a clone with the zones, and no commit has been fetched.
+pub fn find_clone(config_path: &Path) -> Option<PathBuf> {
+    let (server, _) = read_server_config_lenient(config_path).ok()?;
+    let is_fetched = server.git?.value.directory.join(CURRENT_LINK).exists();
+    let directory = parent_directory(config_path);
+    let is_clone = directory.join(".git").exists() && directory.join(server.zones.value).is_dir();
+    (is_clone && !is_fetched).then(|| directory.to_owned())
+}
+
 /// Validates the local files of a server whose Git repository has not been fetched yet, and adds a note that
 /// says so. Returns `None` for any other configuration, including one whose state directory is unreadable.
 pub fn check_before_first_fetch(config_path: &Path) -> Option<(ServerConfig, Vec<Diagnostic>)> {
@@ -436,7 +447,6 @@ pub fn check_before_first_fetch(config_path: &Path) -> Option<(ServerConfig, Vec
     if !matches!(git.value.directory.join(CURRENT_LINK).try_exists(), Ok(false)) {
         return None;
     }
-    // Older copies of packaging/ci/steerdns-review match "has not been fetched".
     let message = "the Git repository has not been fetched yet, so its zones were not checked";
     let note = Diagnostic::note(git.span.clone(), message).with_hint(NO_COMMIT_HINT);
     diagnostics.push(Diagnostic { code: Some("not_fetched"), ..note });

@@ -1,5 +1,6 @@
 //! Runs `exec` checks: the exit status is the result, and the first output line is the reason.
 
+use std::net::Ipv6Addr;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::atomic::AtomicBool;
@@ -9,10 +10,11 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::sync::Semaphore;
 
+use super::command_output::redacted_first_line;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::tcp::lacks_family;
-use super::{TargetProbeState, perfdata, stderr};
+use super::{TargetProbeState, perfdata};
 use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
 use steerdns_core::health::check::ExecCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -51,15 +53,11 @@ impl Default for ExecState {
 impl ExecState {
     /// Adapts the `result` for a target in an address family that this server lacks. An ordinary command, unlike a
     /// plugin, cannot report that it has no result.
-    fn apply_missing_route(
-        &self,
-        result: Result<(), ProbeError>,
-        check: &ExecCheck,
-    ) -> Result<(), ProbeError> {
+    fn apply_missing_route(&self, result: Result<(), ProbeError>, is_plugin: bool) -> Result<(), ProbeError> {
         let needs_route = !self.passes_without_route.fetch_or(result.is_ok(), Relaxed);
         match result {
             Err(ProbeError::Local(message)) if needs_route => Err(ProbeError::NoRoute(message)),
-            Err(ProbeError::Target(cause)) if needs_route && !check.expected_statuses.is_empty() => {
+            Err(ProbeError::Target(cause)) if needs_route && !is_plugin => {
                 Err(ProbeError::NoRoute(format!("no route to the address; command {}", cause.message).into()))
             }
             other => other,
@@ -93,9 +91,9 @@ pub(super) async fn probe_exec(
         Err(ProbeError::Target(_)) => _ = target_state.consecutive_timeouts.fetch_add(1, Relaxed),
         _ => target_state.consecutive_timeouts.store(0, Relaxed),
     }
-    let stderr_line = stderr::redacted_first_line(&output.stderr, &check.command, |text| {
-        expand_variables(text, &target_variables(spec))
-    });
+
+    let stdout_line = redact_output(&output.stdout, spec, check);
+    let stderr_line = redact_output(&output.stderr, spec, check);
     let status = run_result.map_err(|error| match error {
         ProbeError::Target(timeout) => {
             ProbeError::at_layer(LAYER, join_with_stderr(&timeout.message, &stderr_line))
@@ -103,10 +101,11 @@ pub(super) async fn probe_exec(
         local => local,
     })?;
     let output = String::from_utf8_lossy(&output.stdout);
-    let summary = output.lines().next().and_then(|line| line.split('|').next()).unwrap_or_default().trim();
-    let result = evaluate_exit_status(status, &join_with_stderr(summary, &stderr_line), check);
+    let summary = stdout_line.split('|').next().unwrap_or_default().trim();
+    let is_plugin = is_plugin_result(status, &output, check);
+    let result = evaluate_exit_status(status, &join_with_stderr(summary, &stderr_line), is_plugin, check);
     if result.is_ok() {
-        let is_warning = check.expected_statuses.is_empty() && status.code() == Some(1);
+        let is_warning = is_plugin && status.code() == Some(1);
         let warning = if summary.is_empty() { &stderr_line } else { summary };
         details.push(ProbeDetail::Warning(is_warning.then(|| super::error::sanitize_line(warning))));
     }
@@ -118,7 +117,26 @@ pub(super) async fn probe_exec(
     let lacks_now = || lacks_family(spec.probe_addr.ip());
     let had_no_route =
         if result.is_ok() { lacked_family && lacks_now() } else { lacked_family || lacks_now() };
-    if had_no_route { state.apply_missing_route(result, check) } else { result }
+    if had_no_route { state.apply_missing_route(result, is_plugin) } else { result }
+}
+
+fn redact_output(output: &[u8], spec: &ProbeSpec, check: &ExecCheck) -> String {
+    redacted_first_line(output, &check.command, |text| expand_variables(text, &target_variables(spec)))
+}
+
+/// Returns whether `status` has its meaning in the Monitoring Plugins Development Guidelines. Ordinary programs fail with
+/// status 1, so that is a WARNING only if `stdout` looks like a plugin's.
+fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool {
+    match status.code() {
+        _ if !check.expected_statuses.is_empty() => false,
+        Some(0 | 2 | 3) => true,
+        Some(1) => {
+            let first_line = stdout.lines().next().unwrap_or_default();
+            first_line.to_ascii_lowercase().contains("warn")
+                || perfdata::extract_perfdata(stdout).contains('=')
+        }
+        _ => false,
+    }
 }
 
 /// Joins a failure summary and a line of stderr. Either may be empty.
@@ -130,7 +148,12 @@ fn join_with_stderr(summary: &str, stderr: &str) -> String {
 }
 
 /// A crash, and a shell's statuses for a program that it cannot run, are local errors.
-fn evaluate_exit_status(status: ExitStatus, message: &str, check: &ExecCheck) -> Result<(), ProbeError> {
+fn evaluate_exit_status(
+    status: ExitStatus,
+    message: &str,
+    is_plugin: bool,
+    check: &ExecCheck,
+) -> Result<(), ProbeError> {
     let code = match (status.code(), status.signal()) {
         (Some(code), _) => code,
         (None, Some(signal)) => {
@@ -142,27 +165,22 @@ fn evaluate_exit_status(status: ExitStatus, message: &str, check: &ExecCheck) ->
     match code {
         _ if check.expected_statuses.iter().any(|expected| i32::from(*expected) == code) => Ok(()),
         126 | 127 => Err(local_error(&format!("command exited with status {code}: {message}"))),
-        _ if check.expected_statuses.is_empty() => evaluate_plugin_status(code, message, check),
+        _ if is_plugin => evaluate_plugin_status(code, message, check),
         _ if message.is_empty() => Err(ProbeError::at_layer(LAYER, format!("exited with status {code}"))),
         _ => Err(ProbeError::at_layer(LAYER, format!("exited with status {code}: {message}"))),
     }
 }
 
-/// OK and WARNING pass, CRITICAL fails the target, and anything else is a local error (Monitoring Plugins
-/// Development Guidelines, "Plugin Return Codes").
+/// OK and WARNING pass, CRITICAL fails the target, and UNKNOWN is a local error.
 fn evaluate_plugin_status(code: i32, message: &str, check: &ExecCheck) -> Result<(), ProbeError> {
     let reason = |fallback: &'static str| if message.is_empty() { fallback } else { message };
     match code {
         0 | 1 => Ok(()),
         2 => Err(ProbeError::at_layer(LAYER, reason("exited with status 2 (CRITICAL)"))),
-        3 if check.unknown_is_failure => {
+        _ if check.unknown_is_failure => {
             Err(ProbeError::at_layer(LAYER, reason("exited with status 3 (UNKNOWN)")))
         }
-        3 => Err(local_error(reason("command exited with status 3 (UNKNOWN)"))),
-        // The hint comes first, because a long message is truncated.
-        _ => Err(local_error(&format!(
-            "command exited with status {code} (to fail the node, set `expect = {{ status = 0 }}`): {message}"
-        ))),
+        _ => Err(local_error(reason("command exited with status 3 (UNKNOWN)"))),
     }
 }
 
@@ -185,9 +203,28 @@ async fn run_command(
     status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))
 }
 
-/// Replaces each `${NAME}` in an argument with the variable's value.
+/// Replaces each `${NAME}` in an argument with the variable's value. An IPv6 address gets brackets as the host of a URL.
 fn expand_variables(argument: &str, variables: &[(&str, String)]) -> String {
-    variables.iter().fold(argument.into(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
+    let mut text = argument.to_owned();
+    for (name, value) in variables {
+        let placeholder = format!("${{{name}}}");
+        let mut parts = text.split(&placeholder);
+        let mut expanded = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            if is_before_url_host(&expanded) && value.parse::<Ipv6Addr>().is_ok() {
+                expanded += &format!("[{value}]{part}");
+            } else {
+                expanded += &format!("{value}{part}");
+            }
+        }
+        text = expanded;
+    }
+    text
+}
+
+fn is_before_url_host(text: &str) -> bool {
+    let Some((_, userinfo)) = text.rsplit_once("://") else { return false };
+    userinfo.is_empty() || userinfo.ends_with('@') && !userinfo.contains(['/', '?', '#', ' '])
 }
 
 /// The command gets a minimal environment, and the `${NAME}` variables in its arguments are expanded.
@@ -225,8 +262,13 @@ mod tests {
         ExecCheck { command: Vec::new(), load_label: String::new(), unknown_is_failure, expected_statuses }
     }
 
-    fn evaluate_to_string(wait_status: i32, message: &str) -> String {
-        format_result(evaluate_exit_status(ExitStatus::from_raw(wait_status), message, &check(false, &[])))
+    fn evaluate(wait_status: i32, stdout: &str, check: &ExecCheck) -> Result<(), ProbeError> {
+        let status = ExitStatus::from_raw(wait_status);
+        evaluate_exit_status(status, stdout, is_plugin_result(status, stdout, check), check)
+    }
+
+    fn evaluate_to_string(wait_status: i32, stdout: &str) -> String {
+        format_result(evaluate(wait_status, stdout, &check(false, &[])))
     }
 
     fn format_result(result: Result<(), ProbeError>) -> String {
@@ -242,10 +284,8 @@ mod tests {
     fn missing_route_fails_no_node_unless_the_command_needs_none() {
         let state = ExecState::default();
         let run = |code: i32, check: ExecCheck| {
-            state.apply_missing_route(
-                evaluate_exit_status(ExitStatus::from_raw(code << 8), "", &check),
-                &check,
-            )
+            let is_plugin = is_plugin_result(ExitStatus::from_raw(code << 8), "", &check);
+            state.apply_missing_route(evaluate(code << 8, "", &check), is_plugin)
         };
         assert!(matches!(run(7, check(false, &[0])), Err(ProbeError::NoRoute(_))));
         assert!(matches!(run(7, check(false, &[])), Err(ProbeError::NoRoute(_))));
@@ -253,7 +293,7 @@ mod tests {
 
         assert!(run(0, check(false, &[0])).is_ok());
         assert!(matches!(run(7, check(false, &[0])), Err(ProbeError::Target(_))));
-        assert!(matches!(run(7, check(false, &[])), Err(ProbeError::Local(_))));
+        assert!(matches!(run(3, check(false, &[])), Err(ProbeError::Local(_))));
     }
 
     #[test]
@@ -264,21 +304,51 @@ mod tests {
         assert_eq!(evaluate_to_string(exit(2), "disk full"), "command: disk full");
         assert_eq!(evaluate_to_string(exit(2), ""), "command: exited with status 2 (CRITICAL)");
         assert_eq!(evaluate_to_string(exit(3), "no such host"), "local: no such host");
-        let fails =
-            evaluate_exit_status(ExitStatus::from_raw(exit(3)), "Connection refused", &check(true, &[]));
+        let fails = evaluate(exit(3), "Connection refused", &check(true, &[]));
         assert_eq!(format_result(fails), "command: Connection refused");
         assert_eq!(evaluate_to_string(exit(127), ""), "local: command exited with status 127");
         assert_eq!(evaluate_to_string(11, ""), "local: command was killed by signal 11");
+    }
 
-        let unexpected = evaluate_to_string(exit(22), &"x".repeat(500));
-        assert!(unexpected.starts_with("local: ") && unexpected.contains("`expect = { status = 0 }`"));
+    #[test]
+    fn nonzero_status_fails_unless_it_is_a_warning_of_a_plugin() {
+        for warning in ["WARN - 850 viewers", "Warning: busy", "CPU 85% | '5 min'=85%;80;95"] {
+            assert_eq!(evaluate_to_string(1 << 8, warning), "succeeded");
+            assert_eq!(
+                evaluate_to_string(22 << 8, warning),
+                format!("command: exited with status 22: {warning}")
+            );
+        }
+        for output in ["", "connection refused", "a | b", "failed\nwarning: no retry"] {
+            assert!(
+                evaluate_to_string(1 << 8, output).starts_with("command: exited with status 1"),
+                "{output}"
+            );
+        }
+    }
+
+    #[test]
+    fn ipv6_address_gets_brackets_only_as_the_host_of_a_url() {
+        for (argument, expected) in [
+            ("http://${TARGET}:80/${TARGET}", "http://[2001:db8::1]:80/2001:db8::1"),
+            ("rtmp://me:pw@${TARGET}/live", "rtmp://me:pw@[2001:db8::1]/live"),
+            ("http://[${TARGET}]/", "http://[2001:db8::1]/"),
+            ("http://api/?node=a@${TARGET}", "http://api/?node=a@2001:db8::1"),
+            ("root@${TARGET}", "root@2001:db8::1"),
+        ] {
+            assert_eq!(expand_variables(argument, &[("TARGET", "2001:db8::1".into())]), expected);
+        }
+        assert_eq!(
+            expand_variables("http://${TARGET}/", &[("TARGET", "192.0.2.1".into())]),
+            "http://192.0.2.1/"
+        );
     }
 
     #[test]
     fn only_expected_statuses_pass() {
         let check = check(false, &[0, 24]);
         for code in 0..=255 {
-            let result = evaluate_exit_status(ExitStatus::from_raw(code << 8), "", &check);
+            let result = evaluate(code << 8, "", &check);
             let expected = match code {
                 0 | 24 => "succeeded".to_owned(),
                 126 | 127 => format!("local: command exited with status {code}"),
@@ -287,7 +357,7 @@ mod tests {
             assert_eq!(format_result(result), expected);
         }
 
-        let crash = evaluate_exit_status(ExitStatus::from_raw(11), "", &check);
+        let crash = evaluate(11, "", &check);
         assert!(matches!(crash, Err(ProbeError::Local(_))));
     }
 }

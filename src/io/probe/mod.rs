@@ -30,6 +30,7 @@
 
 mod agent;
 pub mod check_state;
+mod command_output;
 mod deadline;
 pub mod delegation;
 pub mod dns;
@@ -53,7 +54,6 @@ pub mod runner;
 mod secret_key;
 mod srt;
 mod stall_clock;
-mod stderr;
 mod target_state;
 mod tcp;
 mod test_frame;
@@ -64,7 +64,7 @@ mod webrtc;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use check_state::SharedCheckState;
@@ -91,6 +91,8 @@ struct ProbeContext<'p> {
     target_state: &'p TargetProbeState,
     deadline: ProbeDeadline,
     pending_load: Mutex<Option<Box<PendingLoad>>>,
+    /// Set if the rest of the probe does not count toward its duration.
+    duration: OnceLock<Duration>,
 }
 
 struct ProbeOutput {
@@ -154,8 +156,14 @@ async fn run_until_result(
     let mut details = Vec::new();
     let mut address_count = None;
     let resolved_spec;
-    let mut probe =
-        ProbeContext { spec, check_state, target_state, deadline, pending_load: Mutex::default() };
+    let mut probe = ProbeContext {
+        spec,
+        check_state,
+        target_state,
+        deadline,
+        pending_load: Mutex::default(),
+        duration: OnceLock::new(),
+    };
 
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
@@ -213,7 +221,7 @@ async fn dispatch_probe(
     probe: &ProbeContext<'_>,
     details: &mut Vec<ProbeDetail>,
 ) -> Result<Duration, ProbeError> {
-    start_protocol(probe, details).await.map(|()| probe.deadline.elapsed())
+    start_protocol(probe, details).await.map(|()| *probe.duration.get_or_init(|| probe.deadline.elapsed()))
 }
 
 /// Returns the future of the health check's protocol. It is boxed, because every waiting probe would

@@ -38,6 +38,7 @@ use crate::stats::ServerStats;
 use crate::transfers::zone_export::SerialStore;
 use steerdns_config::diagnostic::{Diagnostic, Severity, render};
 use steerdns_config::server::ServerConfig;
+use steerdns_core::authority::plan::access::ReadPolicy;
 use steerdns_core::authority::publisher::{Publisher, PublisherEvent};
 use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::state_table::changed_checks::ChangedCheckResults;
@@ -294,8 +295,8 @@ impl ConfigReloader {
             self.context.stats.state.set_unusable_files(std::mem::take(&mut loaded.unusable_files));
 
         let mut changes = ReloadChanges::new(publisher, &loaded.plan, &removed_services);
-        if self.would_expose_old_admin_listener(&loaded) {
-            Arc::make_mut(&mut loaded.plan.settings.access).requires_read_token = true;
+        if let Some(policy) = self.read_policy_to_keep(&loaded) {
+            Arc::make_mut(&mut loaded.plan.settings.access).read_policy = policy;
             changes.remarks.push("the admin listener still requires a token at its old address".into());
         }
         if let Some(fault) = loaded.unusable_files.iter().find(|fault| Some(&*fault.file) == table.as_deref())
@@ -338,11 +339,11 @@ impl ConfigReloader {
     }
 
     /// A listener that `loaded` disables or moves stays open until the restart, and the new `read` was not meant for it.
-    fn would_expose_old_admin_listener(&self, loaded: &LoadedConfig) -> bool {
-        let Some(bound) = &self.startup_config.admin else { return false };
+    fn read_policy_to_keep(&self, loaded: &LoadedConfig) -> Option<ReadPolicy> {
+        let bound = self.startup_config.admin.as_ref()?;
         let is_same_address = loaded.server.admin.as_ref().is_some_and(|admin| admin.listen == bound.listen);
-        let is_protected = self.context.snapshot_cell.load().plan.settings.access.requires_read_token;
-        is_protected && !is_same_address && !loaded.plan.settings.access.requires_read_token
+        let current = self.context.snapshot_cell.load().plan.settings.access.read_policy;
+        (!is_same_address && loaded.plan.settings.access.read_policy < current).then_some(current)
     }
 
     /// Tells the requester of the current reload that the new configuration is active, and starts the next

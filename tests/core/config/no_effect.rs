@@ -101,26 +101,6 @@ fn private_address_among_public_ones_gets_a_note_unless_it_is_deliberate() {
 }
 
 #[test]
-fn ordinary_program_without_expect_gets_a_note() {
-    for (program, expect, has_note) in [
-        ("/usr/bin/curl", "", true),
-        ("/opt/ffmpeg/bin/ffprobe", "", true),
-        ("/usr/bin/curl", "expect = { status = 0 }", false),
-        ("/usr/bin/wget", "expect.status = [0, 8]", false),
-        ("/usr/lib/nagios/plugins/check_curl", "", false),
-    ] {
-        let check = format!("\"exec\"\ncommand = [\"{program}\", \"${{TARGET}}\"]\n{expect}");
-        let diagnostics = load_diagnostics(&CLUSTERS.replace("\"tcp\"", &check), "detect_within = \"9s\"\n");
-        assert_eq!(
-            diagnostics.contains(": note: ") && diagnostics.contains("`expect"),
-            has_note,
-            "{diagnostics}"
-        );
-        assert_eq!(diagnostics.is_empty(), !has_note, "{diagnostics}");
-    }
-}
-
-#[test]
 fn second_name_at_a_cdn_gets_a_note_if_no_probe_requests_it() {
     let service = "clusters = ['sin', 'fra', 'cdn']\n";
     let second = format!("{service}[service.vod]\ncheck = 'edge'\n{service}");

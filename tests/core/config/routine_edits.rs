@@ -1,6 +1,9 @@
 //! Tests the diagnostics for edits that do not do what they seem to.
 
-use crate::support::sim_server::MemoryFiles;
+use steerdns_core::authority::answer::worker::Worker;
+
+use crate::support::dns_client::TestQuery;
+use crate::support::sim_server::{MemoryFiles, SimServer};
 
 /// `last_line` follows the nodes of the cluster `sorry`.
 fn config_files(last_line: &str, services: &str) -> MemoryFiles {
@@ -19,7 +22,7 @@ fn config_files(last_line: &str, services: &str) -> MemoryFiles {
 }
 
 #[test]
-fn fallback_that_gets_clients_without_being_named_has_a_note() {
+fn fallback_that_gets_clients_without_being_named_fails_like_an_expectation() {
     for (settings, count) in [
         ("", 1),
         ("rule = [{ from.country = ['SG'], only = ['sin'] }]", 1),
@@ -32,9 +35,38 @@ fn fallback_that_gets_clients_without_being_named_has_a_note() {
         ("share = { sin = 90, sorry = 10 }", 0),
     ] {
         let services = format!("[service.play]\nall_down.fallback = 'sorry'\n{settings}\n");
-        let diagnostics = config_files("", &services).load().unwrap().diagnostics;
-        let notes = diagnostics.iter().filter(|note| note.message.contains("fallback cluster `sorry`"));
-        assert_eq!(notes.count(), count, "{settings}");
+        let failures = config_files("", &services).load().unwrap().expectations.failures;
+        let errors = failures.iter().filter(|error| error.message.contains("fallback cluster `sorry`"));
+        assert_eq!(errors.count(), count, "{settings}");
+    }
+}
+
+#[test]
+fn cluster_hostname_follows_the_check_of_a_service_that_uses_the_cluster() {
+    let mut files = config_files(
+        "",
+        "expose = 'clusters'\n[service.ingest]\ncheck = 'rtmp'\nclusters = ['sin', 'fra']\n\
+                                      [service.play]\ncheck = 'web'\nclusters = ['sin']\n",
+    );
+    let clusters = "check.rtmp.kind = 'rtmp'\ncheck.web = { kind = 'hls', path = '/a.m3u8' }\n\
+                    cluster.sin = { place = 'sin', node = { a = ['192.0.2.11'], b = ['192.0.2.12'] } }\n\
+                    cluster.fra = { place = 'fra', node = { a = ['192.0.2.21'], b = ['192.0.2.22'] } }\n\
+                    cluster.lab = { place = 'iad', node = { a = ['192.0.2.31'], b = ['192.0.2.32'] } }\n";
+    files.insert("zones/clusters.toml", clusters);
+    let mut sim = SimServer::start(&files).unwrap();
+    sim.bring_all_up();
+    for (node, check) in [("sin/a", "web"), ("sin/b", "rtmp"), ("fra/a", "rtmp")] {
+        sim.select_targets(node, Some(check)).iter().for_each(|target| sim.bring_down(target));
+    }
+
+    assert_eq!(sim.select_targets("all", None).len(), 6);
+    for (cluster, expected) in
+        [("sin", "[192.0.2.12]"), ("fra", "[192.0.2.22]"), ("lab", "[192.0.2.31, 192.0.2.32]")]
+    {
+        let query = TestQuery::new(&format!("{cluster}.x.test."), "A");
+        let mut addresses = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses();
+        addresses.sort();
+        assert_eq!(format!("{addresses:?}"), expected);
     }
 }
 

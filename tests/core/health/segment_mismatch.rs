@@ -185,7 +185,7 @@ fn playlists_of_nodes_that_are_no_longer_probed_are_discarded() {
 }
 
 #[test]
-fn the_alert_fires_once_and_only_for_receivers_that_list_it() {
+fn the_alert_is_sent_and_repeated_like_any_other() {
     let mut stream = StreamSim::start(CLUSTERS, "");
     stream.run(20, own_packager);
     let (mut manager, mut notifications) = (AlertManager::new(AlertTiming::default()), Vec::new());
@@ -194,8 +194,6 @@ fn the_alert_fires_once_and_only_for_receivers_that_list_it() {
         manager.update_conditions(stream.mismatches.conditions(now), now);
         notifications.extend(manager.tick(now));
     }
-    let [notification] = &notifications[..] else { panic!("{notifications:?}") };
-    let subscribed = AlertFilter { kinds: vec![AlertKind::SegmentsDiffer], ..AlertFilter::default() };
-    assert!(subscribed.matches(&notification.alerts[0]));
-    assert!(!AlertFilter::default().matches(&notification.alerts[0]));
+    assert!(notifications.len() > 1, "{notifications:?}");
+    assert!(AlertFilter::default().matches(&notifications[0].alerts[0]));
 }

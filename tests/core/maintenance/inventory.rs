@@ -767,8 +767,10 @@ fn expectations_do_not_depend_on_the_list() {
 fn exposed_cluster_name_follows_the_list() {
     let mut files = config_files(INVENTORY);
     files.insert("small/live.example.com.toml", "expose = \"clusters\"\n[service.play]\ncheck = \"edge\"\n");
-    assert!(load_errors(&files).contains("cannot expose cluster `sin`"));
-    files.append("small/clusters.toml", "check = \"edge\"\n");
+    let mut unused = files.clone();
+    unused.append("small/live.example.com.toml", "clusters = [\"fra\"]\n");
+    assert!(load_errors(&unused).contains("cannot expose cluster `sin`"));
+
     let mut sim = start_server(&files);
     list_hosts(&mut sim, 7..=7);
     pass_checks(&mut sim, 7..=7);

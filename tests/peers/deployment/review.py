@@ -244,10 +244,11 @@ class GitHostTests:
         self.assertFalse(run.passed, run.log)
         self.assertRegex(self.comment_body(), r"(?s)commit \w+ failed.*gets `sin`.*\| fra \| sin \|")
 
-    def test_a_label_does_not_accept_zones_that_were_not_checked(self) -> None:
-        run = self.review(PullRequest({"steerdns.toml": '[git]\nrepository = "zones.git"\n'}, labels=[LABEL]))
+    def test_a_git_table_hides_no_broken_zones(self) -> None:
+        change = {"steerdns.toml": '[git]\nrepository = "zones.git"\n', CLUSTERS: "this is not TOML\n"}
+        run = self.review(PullRequest(change, labels=[LABEL]))
         self.assertFalse(run.passed, run.log)
-        self.assertIn("--tree", self.comment_body())
+        self.assertIn("clusters.toml", self.comment_body())
 
     def test_a_shallow_clone_fetches_its_history_or_explains_the_fix(self) -> None:
         run = self.review(PullRequest(SMALL_MOVE, depth=1))
@@ -337,12 +338,11 @@ class GitHub(GitHostTests, unittest.TestCase):
         self.assertGreater(len(run.log), BODY_MAX)
         self.assertRegex(self.comment_body(), r"Truncated.*\n\n### no clients move to another cluster; 40 RRsets changed")
 
-    def test_the_repair_of_a_broken_base_needs_the_label(self) -> None:
+    def test_the_repair_of_a_broken_base_is_compared_with_the_last_valid_commit(self) -> None:
         self.commit({SERVICES: '[service.ingest]\npolicy = "later"\ncheck = "edge"\n'})
         repair = {CLUSTERS: "[policy.later]\n"}
-        self.assertFalse(self.review(PullRequest(repair)).passed)
-        self.assertRegex(self.comment_body(), r"(?s)Cannot determine the routing impact.*cannot load the configuration")
-        self.assertTrue(self.review(PullRequest(repair, labels=[LABEL])).passed)
+        run = self.review(PullRequest(repair))
+        self.assertTrue(run.passed and "the last valid one" in self.comment_body(), run.log)
 
 
 class GitLab(GitHostTests, unittest.TestCase):

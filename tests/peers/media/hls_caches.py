@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
-from mediamtx_relay import write_origin_config
+from mediamtx_relay import write_node_config
 from sandbox import dns
 from sandbox.nameserver import Steerdns
 from sandbox.network import Network, isolate
@@ -150,7 +150,7 @@ class Player:
 
 
 def start_stream(network: Network, mediamtx: str, directory: Path) -> None:
-    Daemon(network.on(INGEST, mediamtx, RECIPE / "node.yml"), directory / "ingest.log")
+    Daemon(network.on(INGEST, mediamtx, write_node_config(directory)), directory / "ingest.log")
 
     source = f"-re -f lavfi -i testsrc=size=64x36:rate={FRAME_RATE}[out0];anullsrc=r=22050:cl=mono[out1]"
     codecs = f"-pix_fmt yuv420p -c:v libx264 -preset ultrafast -tune zerolatency -g {2 * FRAME_RATE} -c:a aac"
@@ -242,7 +242,7 @@ def assert_auth_request_admits_only_subscribers(network: Network, directory: Pat
 
 
 def test_access_rules(network: Network, directory: Path) -> None:
-    (secret,) = re.findall(r"(?m)^hlsCDNSecret: (\S+)", (RECIPE / "origin.yml").read_text())
+    (secret,) = re.findall(r"(?m)^# hlsCDNSecret: (\S+)", (RECIPE / "origin.yml").read_text())
     origin = start_nginx(network, ORIGIN, directory / "mock-origin", MOCK_ORIGIN_SITE.replace("SECRET", secret))
     assert_first_viewer_passes_newer_origin(network, directory / "public-edge")
     assert_auth_request_admits_only_subscribers(network, directory / "private-edge")
@@ -254,7 +254,7 @@ def test_caches(mediamtx: str, binary: Path, directory: Path) -> None:
     test_access_rules(network, directory)
 
     # Health checks must pass without any ingest node.
-    Daemon(network.on(ORIGIN, mediamtx, write_origin_config(directory)), directory / "origin.log")
+    Daemon(network.on(ORIGIN, mediamtx, RECIPE / "origin.yml"), directory / "origin.log")
     edges = [Edge(network, host, directory / host.name) for host in EDGES]
     for edge in edges:
         edge.wait_for_stream(MONITOR_PLAYLIST)

@@ -19,10 +19,10 @@ MAX_SOUND_DELAY_MS = 50
 FIRST_INGEST, _, SECOND_INGEST, EDGE = NODES
 
 
-def write_origin_config(directory: Path) -> Path:
-    """Copies origin.yml without the line that the manual says to delete for MediaMTX 1.17."""
-    config = directory / "origin.yml"
-    config.write_text(re.sub(r"(?m)^hlsCDNSecret:.*", "", (PACKAGING / "mediamtx/origin.yml").read_text()))
+def write_node_config(directory: Path) -> Path:
+    """Copies node.yml with its users uncommented."""
+    config = directory / "node.yml"
+    config.write_text(re.sub(r"(?m)^  # (- user|  )", r"  \1", (PACKAGING / "mediamtx/node.yml").read_text()))
     return config
 
 
@@ -73,8 +73,9 @@ def test_relay(mediamtx: str, directory: Path) -> None:
     def read_log(host: Host) -> str:
         return (directory / f"{host.name}.log").read_text()
 
+    node_config = write_node_config(directory)
     for host in (ORIGIN, FIRST_INGEST, SECOND_INGEST, EDGE):
-        config = write_origin_config(directory) if host == ORIGIN else PACKAGING / "mediamtx/node.yml"
+        config = PACKAGING / "mediamtx/origin.yml" if host == ORIGIN else node_config
         Daemon(network.on(host, mediamtx, config), directory / f"{host.name}.log")
 
     clip = encode_clip(directory, 160)

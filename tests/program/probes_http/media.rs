@@ -8,18 +8,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Response;
-use steerdns_core::health::check::CheckKind;
+use steerdns_core::health::check::{CheckKind, HttpCheck};
 use steerdns_core::health::http_resource::{FlvCheck, HlsCheck, HttpResource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::support::checks::{CheckCase, wait_for_cases, write_cases};
 use crate::support::fixture::ServerFixture;
-use crate::support::probing::{http_resource, timeout_for_result};
+use crate::support::probing::{EXPIRING_TIMEOUT, http_resource, timeout_for_result};
 use crate::support::server_process::TEST_TIMEOUT;
 use crate::support::web::{
-    BufferedRequest, TestProber, generate_certificate, ok_response, probe_once, root_pem, start_web_server,
-    status_response, tls_acceptor, tls_settings,
+    BufferedRequest, TestProber, default_http_check, generate_certificate, ok_response, probe_once, root_pem,
+    start_web_server, status_response, tls_acceptor, tls_settings,
 };
 
 fn live_hls(path: &str) -> HlsCheck {
@@ -274,12 +274,16 @@ fn flv_check(tags: u32) -> CheckKind {
 /// Starts a server that responds with 200 and `bytes` as a chunked body. It terminates the body if `ends` is
 /// set, and otherwise stalls.
 async fn spawn_streaming_server(bytes: &[u8], ends: bool) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = listener.local_addr().unwrap();
     let chunk = format!("{:x}\r\n", bytes.len());
     let chunk = if bytes.is_empty() { Vec::new() } else { [chunk.as_bytes(), bytes, b"\r\n"].concat() };
     let end: &[u8] = if ends { b"0\r\n\r\n" } else { b"" };
     let answer = [&b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"[..], &chunk, end].concat();
+    spawn_raw_server(answer, false).await
+}
+
+async fn spawn_raw_server(answer: Vec<u8>, closes: bool) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let answer = answer.clone();
@@ -287,11 +291,43 @@ async fn spawn_streaming_server(bytes: &[u8], ends: bool) -> SocketAddr {
                 let mut request = [0; 4096];
                 let _ = stream.read(&mut request).await;
                 let _ = stream.write_all(&answer).await;
-                while matches!(stream.read(&mut request).await, Ok(1..)) {}
+                while !closes && matches!(stream.read(&mut request).await, Ok(1..)) {}
             });
         }
     });
     addr
+}
+
+#[tokio::test]
+async fn http_probe_fails_only_if_the_body_is_cut_off() {
+    let cases = [
+        ("Content-Length: 4\r\n\r\nok", true, false),
+        ("Content-Length: 4\r\n\r\nok", false, false),
+        ("Content-Length: 1000000\r\n\r\nok", true, false),
+        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n", true, false),
+        ("Content-Length: 2\r\n\r\nok", true, true),
+        ("Content-Length: 1000000\r\n\r\nok", false, true),
+        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", true, true),
+        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n", false, true),
+        ("\r\nok", true, true),
+    ];
+    let probes = cases.map(|(rest, closes, passes)| {
+        tokio::spawn(async move {
+            let addr = spawn_raw_server(format!("HTTP/1.1 200 OK\r\n{rest}").into_bytes(), closes).await;
+            // A probe that looks for a text uses another HTTP client.
+            for body in [None, Some("ok".into())] {
+                let check = CheckKind::Http(HttpCheck { body, ..default_http_check() });
+                let result = TestProber::new(check, addr).with_timeout(EXPIRING_TIMEOUT).probe_result().await;
+                assert!(
+                    result.starts_with(if passes { "succeeded" } else { "body: " }),
+                    "{rest:?}, {closes}: {result}"
+                );
+            }
+        })
+    });
+    for probe in probes {
+        probe.await.unwrap();
+    }
 }
 
 const FLV_HEADER: &[u8] = b"FLV\x01\x05\0\0\0\x09\0\0\0\0";

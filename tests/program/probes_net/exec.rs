@@ -34,11 +34,9 @@ async fn exit_status_sets_the_result_and_the_first_line_gives_the_reason() {
         ("echo CRITICAL - refused; echo more; exit 2", "command: CRITICAL - refused".into(), vec![]),
         ("exit 2", "command: exited with status 2 (CRITICAL)".into(), vec![]),
         ("echo no such host; exit 3", local("no such host"), vec![]),
-        (
-            "exit 77",
-            local("command exited with status 77 (to fail the node, set `expect = { status = 0 }`)"),
-            vec![],
-        ),
+        ("exit 77", "command: exited with status 77".into(), vec![]),
+        ("echo warning >&2; exit 1", "command: exited with status 1: warning".into(), vec![]),
+        ("echo no frame from rtmp://me:pw@a/b; exit 2", "command: no frame from rtmp://…@a/b".into(), vec![]),
         ("kill -9 $$", local("command was killed by signal 9"), vec![]),
     ];
     for (script, expected, details) in cases {
@@ -196,8 +194,8 @@ async fn canceled_probe_kills_all_descendants() {
 #[tokio::test]
 async fn background_processes_do_not_delay_the_probe_and_are_killed() {
     let directory = tempfile::tempdir().unwrap();
-    let kind = script_check(&directory, "sleep 1000 & echo $! >>pids\necho fine\nexit 1");
-    let warning = vec![ProbeDetail::Warning(Some("fine".into()))];
+    let kind = script_check(&directory, "sleep 1000 & echo $! >>pids\necho WARNING\nexit 1");
+    let warning = vec![ProbeDetail::Warning(Some("WARNING".into()))];
     assert_eq!(probe_with_details(kind, dummy_addr(), LONG_TIMEOUT).await, ("succeeded".into(), warning));
     wait_for_exit(&read_pids(&directory)).await;
 }

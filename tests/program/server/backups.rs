@@ -509,6 +509,16 @@ fn backup_finds_every_key_that_names_a_file() {
 }
 
 #[test]
+fn backup_makes_a_redirected_file_private() {
+    let fixture = ServerFixture::new();
+    let script = "umask 022; \"$0\" backup - >backup.tar && stat -c %a backup.tar";
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_steerdns")]).current_dir(fixture.path(""));
+    let output = shell.output().unwrap();
+    assert_eq!(output.stdout, b"600\n", "{output:?}");
+}
+
+#[test]
 fn backup_contains_the_shared_ca_key_or_says_that_it_does_not() {
     let fixture = ServerFixture::new();
     let fleet =

@@ -591,6 +591,23 @@ fn changing_the_git_settings_requires_a_restart() {
 }
 
 #[test]
+fn reload_and_status_name_location_settings_that_only_the_repository_has() {
+    let (fixture, repository) = git_fixture();
+    fixture.write_file("upstream/steerdns.toml", SERVER_TOML);
+    commit_marker(&fixture, &repository, "same");
+    let server = fixture.start_server();
+    let is_reported = || server.admin_get("/status").contains("SettingsIgnored");
+    assert!(!combined_output(&server.run_cli(&["reload"])).contains("differs") && !is_reported());
+
+    fixture
+        .write_file("upstream/steerdns.toml", &format!("{SERVER_TOML}[ecs]\ndistrust = ['192.0.2.0/24']\n"));
+    commit_marker(&fixture, &repository, "differs");
+    let reload = server.run_cli(&["reload"]);
+    assert!(reload.status.success() && combined_output(&reload).contains("`ecs.distrust`"), "{reload:?}");
+    wait_until("`status` names the difference", is_reported);
+}
+
+#[test]
 fn check_tree_validates_an_uncommitted_working_copy() {
     let (fixture, _) = git_fixture();
     let check = |tree: &str| {

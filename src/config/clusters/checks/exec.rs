@@ -8,21 +8,16 @@ use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
 
 /// Maximum number of elements in `command`, including the program.
 const ARGS_MAX: usize = 64;
-/// Common programs that do not use the exit statuses of Nagios plugins.
-const ORDINARY_PROGRAMS: [&str; 4] = ["curl", "wget", "ffprobe", "ffmpeg"];
 
 /// The command is empty if `command` is missing.
 pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
-    let command_value = table.take_required("command");
-    let command = command_value.as_ref().map(parse_command).unwrap_or_default();
+    let command = table.take_required("command").as_ref().map(parse_command).unwrap_or_default();
     let load_label = table.take_string("load").value.into();
 
     let expect = table.take_table("expect", "`expect`");
     if expect.is_some() {
         let hint = "remove `unknown`; to let exit status 3 pass, list it in `expect`";
         table.reject_key("unknown", "`unknown` cannot be combined with `expect`", hint);
-    } else if let (Some(value), Some(program)) = (&command_value, command.first()) {
-        note_ordinary_program(value, program);
     }
 
     let expected_statuses = expect.map(parse_expected_statuses).unwrap_or_default();
@@ -38,16 +33,6 @@ fn parse_expected_statuses(mut expect: TableReader<'_>) -> Vec<u8> {
     expect.finish();
 
     elements.iter().filter_map(ConfigValue::parse_integer).collect()
-}
-
-fn note_ordinary_program(command: &ConfigValue<'_>, path: &str) {
-    let program = path.rsplit('/').next().unwrap_or(path);
-    if ORDINARY_PROGRAMS.contains(&program) {
-        let message =
-            format!("`{program}` is not a Nagios plugin, so most of its errors do not mark a node as down");
-        let note = Diagnostic::note(command.key_span.clone(), message);
-        command.report(note.with_hint("add `expect = { status = 0 }`"));
-    }
 }
 
 fn parse_command(value: &ConfigValue<'_>) -> Vec<String> {

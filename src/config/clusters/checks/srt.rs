@@ -5,7 +5,7 @@ use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
 use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
 
-/// With `publish` or `passphrase_file`, a rejected connection fails the check by default.
+/// A rejected connection fails the check by default, unless it requests no stream.
 pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     let raw_streamid = table.take("streamid");
     let raw_publish = table.take("publish");
@@ -33,7 +33,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
     let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
     let mut rejected = table.take_enum("rejected", &variants);
     match raw_rejected {
-        None if raw_publish.is_some() || passphrase.is_some() => rejected = SrtRejectPolicy::Fail,
+        None if raw_streamid.is_none() && raw_publish.is_none() => rejected = SrtRejectPolicy::Pass,
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {
             let diagnostic =
                 Diagnostic::error(value.span, "`rejected = \"succeeds\"` cannot be used with `publish`");

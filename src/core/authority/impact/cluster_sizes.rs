@@ -22,46 +22,47 @@ pub(super) fn fill_fraction(address_share: f64) -> f64 {
     (address_share / MARKET_SHARE_MIN).min(1.0)
 }
 
-/// Returns each cluster's size by ID: its capacity, or else its node weights, scaled like those of the clusters that
+/// Returns each cluster's size by ID: its capacity, or else its number of nodes, scaled like that of the clusters that
 /// have a capacity. A CDN without a comparable capacity counts as an average cluster.
 pub(super) fn estimate_sizes(inventory: &Inventory) -> Vec<f64> {
     let mut known_capacity = 0.0;
-    let mut known_weight = 0.0;
-    let mut own_weight = 0.0;
+    let mut known_nodes = 0.0;
+    let mut own_nodes = 0.0;
     let mut own_count = 0.0_f64;
     for cluster in inventory.clusters.iter().filter(|cluster| !cluster.is_external()) {
-        let weight = total_node_weight(cluster);
-        own_weight += weight;
+        let nodes = count_nodes(cluster);
+        own_nodes += nodes;
         own_count += 1.0;
         if let Some(capacity) = cluster.total_capacity() {
             known_capacity += capacity as f64;
-            known_weight += weight;
+            known_nodes += nodes;
         }
     }
 
     let has_capacities = known_capacity > 0.0;
-    let size_per_weight = if has_capacities { known_capacity / known_weight } else { 1.0 };
-    let mean_weight = f64::max(own_weight / own_count.max(1.0), 1.0);
+    let size_per_node = if has_capacities { known_capacity / known_nodes } else { 1.0 };
+    let mean_nodes = f64::max(own_nodes / own_count.max(1.0), 1.0);
     let sizes = inventory.clusters.iter().map(|cluster| match cluster.total_capacity() {
         Some(capacity) if has_capacities && !cluster.is_elastic => capacity as f64,
-        _ if cluster.is_external() => mean_weight * size_per_weight,
-        _ => total_node_weight(cluster) * size_per_weight,
+        _ if cluster.is_external() => mean_nodes * size_per_node,
+        _ => count_nodes(cluster) * size_per_node,
     });
     sizes.collect()
 }
 
+/// Weights do not count, because they are relative within a cluster.
 /// An inventory whose list is not available counts as having its maximum number of nodes. The minimum is 1.
-fn total_node_weight(cluster: &Cluster) -> f64 {
-    let mut weight = cluster.sum_by_machine(|index| match cluster.nodes[index].origin {
+fn count_nodes(cluster: &Cluster) -> f64 {
+    let mut nodes = cluster.sum_by_machine(|index| match cluster.nodes[index].origin {
         NodeOrigin::Placeholder | NodeOrigin::Draining => 0.0,
-        _ => f64::from(cluster.nodes[index].weight),
+        _ => f64::from(cluster.nodes[index].weight.min(1)),
     });
     if let Some(discovery) = &cluster.discovery
         && cluster.nodes.iter().any(|node| node.origin == NodeOrigin::Placeholder)
     {
-        weight += discovery.nodes_max as f64;
+        nodes += discovery.nodes_max as f64;
     }
-    weight.max(1.0)
+    nodes.max(1.0)
 }
 
 /// Returns each list's reference, which is its home unless that is a CDN. `list_shares` has each list's share of the

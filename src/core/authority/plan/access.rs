@@ -1,7 +1,9 @@
 //! Access control for the admin listener: roles, and the tokens that grant them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::base::ip::is_public;
 use crate::dns::wire::digest::HashedToken;
 
 /// What the holder of a token may do.
@@ -33,8 +35,27 @@ impl AdminRole {
 #[derive(Clone, Debug, Default)]
 pub struct AdminAccess {
     pub tokens: Vec<AdminToken>,
-    /// Whether reading also requires a token; default false.
-    pub requires_read_token: bool,
+    pub read_policy: ReadPolicy,
+}
+
+/// Who may read without a token. Later variants are stricter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReadPolicy {
+    Anyone,
+    /// Clients with loopback or private addresses. Others may read only the metrics.
+    #[default]
+    PrivateClients,
+    Token,
+}
+
+impl ReadPolicy {
+    pub fn requires_token(self, client: IpAddr) -> bool {
+        match self {
+            ReadPolicy::Anyone => false,
+            ReadPolicy::PrivateClients => is_public(client.to_canonical()),
+            ReadPolicy::Token => true,
+        }
+    }
 }
 
 /// An admin token with its holder and role.

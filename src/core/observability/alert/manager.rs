@@ -66,9 +66,7 @@ struct TrackedAlert {
 impl TrackedAlert {
     /// Returns whether this alert is included when receivers are reminded that its group is still firing.
     fn is_repeatable(&self) -> bool {
-        matches!(self.phase, AlertPhase::Reported { cleared_at: None, .. })
-            && !self.condition.is_inhibited
-            && !self.condition.identity.kind.is_advisory()
+        matches!(self.phase, AlertPhase::Reported { cleared_at: None, .. }) && !self.condition.is_inhibited
     }
 }
 

@@ -123,8 +123,8 @@ impl EventSubscriber {
                 self.last_id = event.id;
                 text += &format!("id: {}\ndata: {}\n\n", event.id, event.json);
             }
-            if matches!(self.peer, AdminPeer::Http(..))
-                && !backend.authenticator().may_read(self.token.as_deref())
+            if let AdminPeer::Http(address, _) = &self.peer
+                && !backend.authenticator().may_read(self.token.as_deref(), address.ip())
             {
                 return;
             }

@@ -1,6 +1,7 @@
 //! Reads HTTP response bodies, either completely or until an expected text arrives.
 
 use std::io::Read;
+use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
@@ -10,6 +11,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::CONTENT_ENCODING;
 
 use super::client::convert_hyper_error;
+use crate::probe::ProbeContext;
 use crate::probe::error::ProbeError;
 
 /// Default size limit for response bodies.
@@ -17,6 +19,9 @@ pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// Size limit for Prometheus expositions.
 pub(super) const MAX_PROMETHEUS_BODY_BYTES: usize = 1024 * 1024;
+
+/// How long a probe watches a body that may be large or endless.
+const LARGE_BODY_WAIT: Duration = Duration::from_millis(100);
 
 /// The first bytes of gzip data (RFC 1952 §2.3.1).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -95,6 +100,12 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
         }
     }
 
+    /// Reads the rest of the body, up to the size limit.
+    pub(super) async fn skip_rest(&mut self) -> Result<(), ProbeError> {
+        while !self.body.is_end_stream() && self.read_frame().await? == ReadProgress::Data {}
+        Ok(())
+    }
+
     /// Reads one frame, or all of a compressed body.
     async fn read_more(&mut self) -> Result<ReadProgress, ProbeError> {
         let mut progress = self.read_frame().await?;
@@ -129,6 +140,29 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> BodyReader<B> {
         }
         Ok(ReadProgress::Eof)
     }
+}
+
+/// Waits for `read_rest`, which fails if the body is cut off. Only a body that is declared to be small must arrive in time.
+pub(super) async fn wait_for_body(
+    probe: &ProbeContext<'_>,
+    content_length: Option<u64>,
+    read_rest: impl Future<Output = Result<(), ProbeError>>,
+) -> Result<(), ProbeError> {
+    let result = if content_length.is_some_and(|len| len <= MAX_BODY_BYTES as u64) {
+        let result = probe.deadline.wait(read_rest).await;
+        result.ok_or_else(|| {
+            ProbeError::at_layer("body", format!("did not arrive completely {}", probe.deadline))
+        })?
+    } else {
+        let _ = probe.duration.set(probe.deadline.elapsed());
+        let wait = LARGE_BODY_WAIT.min(probe.deadline.remaining());
+        probe.deadline.wait_for(wait, read_rest).await.unwrap_or(Ok(()))
+    };
+
+    result.map_err(|error| match error {
+        ProbeError::Target(_) => ProbeError::at_layer("body", "cut off or malformed"),
+        local => local,
+    })
 }
 
 pub(crate) fn find_bytes(haystack: &[u8], needle: &[u8]) -> Option<usize> {

@@ -1,4 +1,4 @@
-//! The most common probe, a plain HTTP/1.1 request whose body is not needed, without hyper's task, channel and buffers.
+//! The most common probe, a plain HTTP/1.1 request whose body only has to be complete, without hyper's task, channel and buffers.
 
 use std::io;
 
@@ -8,6 +8,7 @@ use hyper::http::uri::PathAndQuery;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
+use super::body::MAX_BODY_BYTES;
 use super::client::{CLOSED_EARLY, MAX_HEAD_BYTES, PROBE_USER_AGENT, format_plain_authority};
 use super::load::ORCA_HEADER;
 use crate::probe::error::ProbeError;
@@ -21,6 +22,56 @@ const READ_BYTES: usize = 8192;
 
 /// The status of a response, and the headers that probes use.
 pub(super) type ResponseHead = (StatusCode, HeaderMap);
+
+/// How the end of a body is recognized (RFC 9112 §6.3).
+#[derive(Clone, Copy)]
+enum BodyFraming {
+    Length(u64),
+    Chunked,
+    /// The body ends with its connection, so it cannot be cut off.
+    Close,
+}
+
+/// A body that did not arrive completely with its head.
+pub(super) struct PartialBody {
+    stream: TcpStream,
+    received: Vec<u8>,
+    framing: BodyFraming,
+}
+
+impl BodyFraming {
+    fn is_complete(self, mut body: &[u8]) -> bool {
+        match self {
+            BodyFraming::Length(len) => body.len() as u64 >= len,
+            BodyFraming::Close => true,
+            BodyFraming::Chunked => {
+                while let Ok(httparse::Status::Complete((start, len))) = httparse::parse_chunk_size(body) {
+                    if len == 0 {
+                        return true;
+                    }
+                    // A chunk ends in CRLF.
+                    let end = len.saturating_add(start as u64 + 2).min(body.len() as u64);
+                    body = &body[end as usize..];
+                }
+                false
+            }
+        }
+    }
+}
+
+impl PartialBody {
+    pub(super) fn content_length(&self) -> Option<u64> {
+        if let BodyFraming::Length(len) = self.framing { Some(len) } else { None }
+    }
+
+    /// Reads the rest of the body, up to the size limit.
+    pub(super) async fn skip(mut self) -> Result<(), ProbeError> {
+        while self.received.len() < MAX_BODY_BYTES && !self.framing.is_complete(&self.received) {
+            receive_more(&self.stream, &mut self.received, "body").await?;
+        }
+        Ok(())
+    }
+}
 
 /// Returns `None` if the check needs hyper, if only to report an invalid request.
 pub(super) fn encode_request(probe: &ProbeContext<'_>, check: &HttpCheck) -> Option<Vec<u8>> {
@@ -68,31 +119,40 @@ pub(super) async fn exchange(
     probe: &ProbeContext<'_>,
     check: &HttpCheck,
     request: Vec<u8>,
-) -> Result<ResponseHead, ProbeError> {
+) -> Result<(ResponseHead, Option<PartialBody>), ProbeError> {
     let mut stream =
         tcp::connect(probe.spec.probe_addr, probe.spec.check.proxy_protocol, &probe.deadline).await?;
     let send_and_receive = async {
-        let failed = |error: io::Error| ProbeError::from_target_io(LAYER, &error);
-        stream.write_all(&request).await.map_err(failed)?;
+        stream.write_all(&request).await.map_err(|error| ProbeError::from_target_io(LAYER, &error))?;
 
         let mut received = request;
         received.clear();
         loop {
-            stream.readable().await.map_err(failed)?;
-            match read_available(&stream, &mut received) {
-                Ok(0) => return Err(ProbeError::at_layer(LAYER, CLOSED_EARLY)),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
-                Err(error) => return Err(failed(error)),
-            }
-            if let Some(head) = take_final_head(&mut received, check)? {
-                return Ok(head);
+            receive_more(&stream, &mut received, LAYER).await?;
+            if let Some((head, framing)) = take_final_head(&mut received, check)? {
+                let is_partial = !framing.is_complete(&received);
+                return Ok((head, is_partial.then_some(PartialBody { stream, received, framing })));
             }
             // A flood of interim responses must not keep the deadline from being checked.
             tokio::task::yield_now().await;
         }
     };
     probe.deadline.run_step(LAYER, send_and_receive).await
+}
+
+async fn receive_more(
+    stream: &TcpStream,
+    received: &mut Vec<u8>,
+    layer: &'static str,
+) -> Result<(), ProbeError> {
+    loop {
+        match stream.readable().await.and_then(|()| read_available(stream, received)) {
+            Ok(0) => return Err(ProbeError::at_layer(layer, CLOSED_EARLY)),
+            Ok(_) => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(ProbeError::from_target_io(layer, &error)),
+        }
+    }
 }
 
 /// The buffer is on the stack, so that a waiting probe has none.
@@ -103,8 +163,11 @@ fn read_available(stream: &TcpStream, received: &mut Vec<u8>) -> io::Result<usiz
     Ok(len)
 }
 
-/// Removes interim responses from `received`. Returns `None` if the final one is incomplete.
-fn take_final_head(received: &mut Vec<u8>, check: &HttpCheck) -> Result<Option<ResponseHead>, ProbeError> {
+/// Removes interim responses and the final head from `received`. Returns `None` if the final one is incomplete.
+fn take_final_head(
+    received: &mut Vec<u8>,
+    check: &HttpCheck,
+) -> Result<Option<(ResponseHead, BodyFraming)>, ProbeError> {
     let invalid = |reason: &str| ProbeError::at_layer(LAYER, format!("invalid HTTP/1.1 response: {reason}"));
     let mut parser = httparse::ParserConfig::default();
     parser.allow_obsolete_multiline_headers_in_responses(true);
@@ -126,15 +189,16 @@ fn take_final_head(received: &mut Vec<u8>, check: &HttpCheck) -> Result<Option<R
         }
 
         let has_body = check.method == HttpMethod::Get && ![101, 204, 304].contains(&status.as_u16());
-        if has_body && !has_valid_framing(&response) {
-            return Err(invalid("invalid Content-Length or Transfer-Encoding"));
-        }
-        return Ok(Some((status, select_headers(response.headers, check))));
+        let framing = if has_body { parse_framing(&response) } else { Some(BodyFraming::Length(0)) };
+        let framing = framing.ok_or_else(|| invalid("invalid Content-Length or Transfer-Encoding"))?;
+        let headers = select_headers(response.headers, check);
+        received.drain(..len);
+        return Ok(Some(((status, headers), framing)));
     }
 }
 
-/// RFC 9112 §6.1 and §6.3.
-fn has_valid_framing(response: &httparse::Response<'_, '_>) -> bool {
+/// Returns `None` if the headers violate RFC 9112 §6.1 or §6.3.
+fn parse_framing(response: &httparse::Response<'_, '_>) -> Option<BodyFraming> {
     let values = |name: &'static str| {
         response
             .headers
@@ -142,8 +206,10 @@ fn has_valid_framing(response: &httparse::Response<'_, '_>) -> bool {
             .filter(move |header| header.name.eq_ignore_ascii_case(name))
             .map(|header| header.value)
     };
-    if values("transfer-encoding").next().is_some() {
-        return response.version != Some(0);
+    if let Some(codings) = values("transfer-encoding").next_back() {
+        let is_chunked = codings.trim_ascii().to_ascii_lowercase().ends_with(b"chunked");
+        let framing = if is_chunked { BodyFraming::Chunked } else { BodyFraming::Close };
+        return (response.version != Some(0)).then_some(framing);
     }
 
     let parse = |text: &[u8]| {
@@ -151,7 +217,8 @@ fn has_valid_framing(response: &httparse::Response<'_, '_>) -> bool {
         if digits.starts_with('+') { None } else { digits.parse::<u64>().ok() }
     };
     let mut lengths = values("content-length").flat_map(|value| value.split(|byte| *byte == b',')).map(parse);
-    lengths.next().is_none_or(|first| first.is_some() && lengths.all(|other| other == first))
+    let Some(first) = lengths.next() else { return Some(BodyFraming::Close) };
+    if lengths.all(|other| other == first) { first.map(BodyFraming::Length) } else { None }
 }
 
 /// Joins the lines of a folded header value with spaces (RFC 9112 §5.2).

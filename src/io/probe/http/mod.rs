@@ -10,11 +10,12 @@ mod load_selector;
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use hyper::body::Body;
 use hyper::header::{self, HeaderMap};
-use hyper::{Method, StatusCode};
+use hyper::{Method, StatusCode, Version};
 use serde_json::Value;
 
-use self::body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes};
+use self::body::{BodyReader, MAX_BODY_BYTES, MAX_PROMETHEUS_BODY_BYTES, find_bytes, wait_for_body};
 use self::client::{HttpOrigin, ProbeRequest};
 use super::error::ProbeError;
 use super::secret_key::{headers_with_key, path_with_key};
@@ -40,8 +41,12 @@ pub(super) async fn probe_http(
         // Boxed, so that other probes do not reserve space for it.
         return Box::pin(probe_with_hyper(probe, check, details)).await;
     };
-    let (status, headers) = head_only::exchange(probe, check, request).await?;
-    evaluate_head(probe, check, status, &headers, details)
+    let ((status, headers), rest) = head_only::exchange(probe, check, request).await?;
+    evaluate_head(probe, check, status, &headers, details)?;
+    match rest {
+        Some(rest) => Box::pin(wait_for_body(probe, rest.content_length(), rest.skip())).await,
+        None => Ok(()),
+    }
 }
 
 async fn probe_with_hyper(
@@ -62,6 +67,12 @@ async fn probe_with_hyper(
     evaluate_head(probe, check, response.status(), response.headers(), details)?;
     let header_load = load::load_from_headers(response.headers());
 
+    let content_length = response.body().size_hint().exact();
+    // Any other body ends with its connection, which TLS may report as an error.
+    let has_declared_end = content_length.is_some()
+        || response.version() == Version::HTTP_2
+        || response.headers().contains_key(header::TRANSFER_ENCODING);
+
     let mut body = BodyReader::from_response(response, max_body_bytes(check));
     if let Some(expected) = &check.body {
         probe.deadline.run_step("body", body.read_until_found(expected)).await?;
@@ -74,6 +85,8 @@ async fn probe_with_hyper(
         details.retain(|detail| !matches!(detail, ProbeDetail::Load { .. }));
         let pending = load::PendingLoad::new(source, header_load, body, connection, &probe.deadline);
         *lock_ignore_poison(&probe.pending_load) = Some(Box::new(pending));
+    } else if has_declared_end && check.method == HttpMethod::Get && check.json.is_empty() {
+        wait_for_body(probe, content_length, body.skip_rest()).await?;
     }
     Ok(())
 }

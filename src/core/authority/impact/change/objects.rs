@@ -14,6 +14,8 @@ use crate::topology::cluster::IpFamily;
 
 /// Size of the five integers at the end of SOA RDATA: serial, refresh, retry, expire and minimum.
 const SOA_TAIL_BYTES: usize = 20;
+/// Resolvers give up on longer chains.
+const MAX_CNAME_CHAIN: usize = 16;
 
 /// Returns the changed RRsets, ignoring serials. Also returns a message for each zone whose serial did not
 /// increase although its secondaries need the change.
@@ -87,7 +89,7 @@ fn find_stale_serials(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String
     messages.collect()
 }
 
-/// Describes the zones, services and record types that are no longer answered. A service that a static record
+/// Describes the zones, services, their aliases and record types that are no longer answered. A service that a static record
 /// replaces does not count.
 pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<String> {
     let is_served = |name: &Name| after.zones.iter().any(|(origin, _)| name.is_within(origin));
@@ -138,8 +140,38 @@ pub(super) fn find_unanswered(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Ve
         _ => name.to_string(),
     });
     unanswered.extend(lost);
+
+    for alias in find_service_aliases(before) {
+        let is_delegated = records.contains(&(alias, rtype::NS));
+        if is_served(alias)
+            && !is_delegated
+            && !IpFamily::ALL.iter().any(|family| is_answered(alias, *family))
+        {
+            unanswered.push(alias.to_string());
+        }
+    }
     unanswered.sort();
     unanswered
+}
+
+/// Returns the owners of the CNAME records that lead to a service.
+fn find_service_aliases<'s>(side: &DiffSide<'s>) -> Vec<&'s Name> {
+    let records = side.zones.iter().flat_map(|zone| &zone.1).filter(|record| record.rtype == rtype::CNAME);
+    let targets: BTreeMap<&Name, Name> =
+        records.filter_map(|record| Some((&record.owner, Name::from_wire(&record.rdata)?))).collect();
+
+    let plan = &side.snapshot.plan;
+    let mut aliases = Vec::new();
+    for (owner, target) in &targets {
+        let chain = std::iter::successors(Some(target), |name| targets.get(*name));
+        let end = chain.take(MAX_CNAME_CHAIN).last().unwrap_or(target);
+        let found =
+            plan.zones.lookup(&QueryName::from_wire(end.as_wire()), &mut QueryName::default(), rtype::A);
+        if matches!(found, LookupResult::Steered(_)) || plan.route_for_lookup(found).is_some() {
+            aliases.push(*owner);
+        }
+    }
+    aliases
 }
 
 /// Returns the added, removed and modified objects with only the details that differ. `label` formats a key

@@ -21,7 +21,7 @@ const LISTED_DETAILS_MAX: usize = 20;
 /// Smaller shares are omitted because they would display as 0%.
 const ORIGIN_SHARE_MIN: f64 = 0.005;
 const SIZE_LEGEND: &str = "Shares of clients count IP addresses. By cluster size, the clients of each cluster count for \
-                           its `capacity` in the old version, or else for the weights of its nodes.";
+                           its `capacity` in the old version, or else for its number of nodes.";
 
 impl ChangeReport {
     /// Returns a one-line summary, without shares by cluster size.

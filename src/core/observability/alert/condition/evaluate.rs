@@ -228,6 +228,10 @@ pub fn failed_expectation_condition(errors: &ConfigErrorSummary) -> AlertConditi
     )
 }
 
+pub fn ignored_settings_condition(message: &str, since: Duration) -> AlertCondition {
+    AlertCondition::server_wide(AlertKind::SettingsIgnored, sanitize_line(message), since)
+}
+
 fn config_error_condition(
     kind: AlertKind,
     prefix: &str,

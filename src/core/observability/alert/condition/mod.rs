@@ -168,6 +168,8 @@ alert_kinds! {
     CommitRefused: Warning, Fleet;
     /// The active configuration violates an expectation.
     ExpectationBroken: Warning, Fleet;
+    /// The repository's copy of steerdns.toml locates clients differently than the server's own.
+    SettingsIgnored: Warning, Server;
     /// The repository cannot be fetched.
     RepositoryUnreached: Warning, Server;
     /// A GeoIP database is older than `database_age`.
@@ -264,13 +266,6 @@ impl AlertKind {
     /// be transient.
     pub(crate) fn is_urgent(self) -> bool {
         matches!(self, AlertKind::AllDown | AlertKind::AnswersRemoved) || self.is_scheduled()
-    }
-
-    /// Returns whether alerts of this kind are advice on a setup that may have been like this for a long
-    /// time. They are sent only to alert receivers that list them in their `alerts` setting, and are not
-    /// repeated.
-    pub(crate) fn is_advisory(self) -> bool {
-        self == AlertKind::SegmentsDiffer
     }
 
     /// Returns whether alerts result from an override's scheduled expiry. They do not flap, and each

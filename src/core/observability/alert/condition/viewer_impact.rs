@@ -367,6 +367,7 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             | AlertKind::DatabaseTooOld
             | AlertKind::MeasurementsTooOld
             | AlertKind::SourceUnusable
+            | AlertKind::SettingsIgnored
             | AlertKind::ExpectationBroken => ViewerImpact::MaybeRerouted,
             AlertKind::InventoryUnusable => {
                 let inventory = &self.snapshot.plan.inventory;

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use crate::observability::alert::condition::{AlertKind, AlertLabel, AlertSeverity};
 use crate::observability::alert::notification::Alert;
 
-/// Selects the alerts for a receiver. An alert must match all three criteria. The default matches every
-/// alert that is not [advisory](AlertKind::is_advisory).
+/// Selects the alerts for a receiver. An alert must match all three criteria. The default matches every alert.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertFilter {
     pub min_severity: AlertSeverity,
-    /// The accepted kinds; empty means all except advisory ones.
+    /// The accepted kinds, to which those that suppress them are added; empty means all.
     pub kinds: Vec<AlertKind>,
     /// The accepted regions of the affected cluster; empty means all. An alert without a cluster, such as
     /// `AllDown`, matches every region.
@@ -24,8 +23,11 @@ impl AlertFilter {
             Some(region) => self.regions.contains(region),
             None => alert.identity.label(AlertLabel::Cluster).is_none(),
         };
+        let mut wanted = self.kinds.iter().filter(|listed| listed.severity() >= self.min_severity);
+        let is_listed = wanted.any(|listed| *listed == kind || listed.inhibitors().contains(&kind));
+
         kind.severity() >= self.min_severity
-            && (self.kinds.contains(&kind) || (self.kinds.is_empty() && !kind.is_advisory()))
+            && (self.kinds.is_empty() || is_listed)
             && (self.regions.is_empty() || is_in_region)
     }
 }
@@ -66,6 +68,13 @@ mod tests {
             matches(&AlertFilter { min_severity: AlertSeverity::Critical, ..asia.clone() }),
             [0, 1, 0, 0, 1]
         );
-        assert_eq!(matches(&AlertFilter { kinds: vec![AlertKind::NodeDown], ..asia }), [1, 0, 0, 0, 0]);
+        for (kind, expected) in [
+            (AlertKind::NodeDown, [1, 1, 0, 0, 1]),
+            (AlertKind::ClusterDown, [0, 1, 0, 0, 1]),
+            (AlertKind::AllDown, [0, 0, 0, 0, 1]),
+            (AlertKind::CertificateLastDays, [0; 5]),
+        ] {
+            assert_eq!(matches(&AlertFilter { kinds: vec![kind], ..asia.clone() }), expected, "{kind:?}");
+        }
     }
 }

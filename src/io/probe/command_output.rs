@@ -1,4 +1,4 @@
-//! Extracts the error message of an `exec` check from the command's stderr, with secrets redacted.
+//! Extracts the message of an `exec` check from the command's output, with secrets redacted.
 
 use std::cmp::Reverse;
 
@@ -10,16 +10,16 @@ const MASK: &str = "…";
 /// Shorter arguments are not masked: they are typically thresholds or ports, and would match unrelated text.
 const MIN_SECRET_LEN: usize = 6;
 
-/// Returns the first non-blank line of `stderr`. Masks the arguments of `command`, which programs echo in
+/// Returns the first non-blank line of `output`. Masks the arguments of `command`, which programs echo in
 /// errors and which may be secrets, as well as credentials and query strings in URLs. `expand` substitutes
 /// the variables in an argument.
 pub(super) fn redacted_first_line(
-    stderr: &[u8],
+    output: &[u8],
     command: &[String],
     expand: impl Fn(&str) -> String,
 ) -> String {
-    let stderr = String::from_utf8_lossy(stderr);
-    let Some(line) = stderr.lines().map(str::trim).find(|line| !line.is_empty()) else {
+    let output = String::from_utf8_lossy(output);
+    let Some(line) = output.lines().map(str::trim).find(|line| !line.is_empty()) else {
         return String::new();
     };
     let arguments = command.iter().skip(1).flat_map(|argument| secret_candidates(argument));
@@ -56,9 +56,9 @@ fn may_be_secret(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn redact_with_args(arguments: &[&str], stderr: &str) -> String {
+    fn redact_with_args(arguments: &[&str], output: &str) -> String {
         let command: Vec<String> = ["/bin/probe"].iter().chain(arguments).map(|arg| (*arg).into()).collect();
-        redacted_first_line(stderr.as_bytes(), &command, |text| text.replace("${TARGET}", "192.0.2.1"))
+        redacted_first_line(output.as_bytes(), &command, |text| text.replace("${TARGET}", "192.0.2.1"))
     }
 
     #[test]
@@ -72,8 +72,8 @@ mod tests {
             (&["rtmp://${TARGET}/live/key"], "rtmp://192.0.2.1/live/key: I/O error", "…: I/O error"),
             (&[], "GET https://me:pw@a.example/x?k=1 failed", "GET https://…@a.example/x?… failed"),
         ];
-        for (arguments, stderr, expected) in cases {
-            assert_eq!(redact_with_args(arguments, stderr), expected);
+        for (arguments, output, expected) in cases {
+            assert_eq!(redact_with_args(arguments, output), expected);
         }
     }
 
