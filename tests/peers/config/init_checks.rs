@@ -39,6 +39,16 @@ fn any_response_passes_and_a_frozen_nginx_is_removed() {
     let mut init = Command::new(env!("CARGO_BIN_EXE_steerdns"));
     assert_succeeds(init.args(flags.split_whitespace()).current_dir(dir.path()));
     let server = ServerProcess::start(&dir.path().join("steerdns.toml"));
+    wait_until("only the untrusted certificate fails", || {
+        let verdicts = fetch_verdicts(&server);
+        ["up", "down"].map(|expected| verdicts.iter().filter(|(_, verdict, _)| verdict == expected).count())
+            == [2, 1]
+    });
+
+    let clusters = dir.path().join("zones/clusters.toml");
+    let unverified = fs::read_to_string(&clusters).unwrap().replace("[check.b]", "[check.b]\nverify = false");
+    fs::write(clusters, unverified).unwrap();
+    server.cli_stdout(&["reload"]);
     let all_are = |expected: &str| {
         fetch_verdicts(&server).iter().filter(|(_, verdict, _)| verdict == expected).count() == 3
     };

@@ -395,11 +395,11 @@ class RttJob(unittest.TestCase):
         self.assertEqual(self.run_job(0), "")
         self.assert_clusters(both, both)
 
-        self.control("localhost", "reload")
+        self.control("localhost", "reload", "--accept-losses")
         self.run_job(0)
         self.assert_clusters({"sin"}, both)
 
-        self.control("ns2", "reload")
+        self.control("ns2", "reload", "--accept-losses")
         self.run_job(0)
         self.assert_clusters({"sin"}, {"sin"})
 
