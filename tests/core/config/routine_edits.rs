@@ -1,8 +1,10 @@
 //! Tests the diagnostics for edits that do not do what they seem to.
 
 use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::health::check::{CheckKind, SrtRejectPolicy};
 
 use crate::support::dns_client::TestQuery;
+use crate::support::read_repo_file;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 
 /// `last_line` follows the nodes of the cluster `sorry`.
@@ -67,6 +69,30 @@ fn cluster_hostname_follows_the_check_of_a_service_that_uses_the_cluster() {
         let mut addresses = query.resolve(&sim.snapshot, &mut Worker::default(), sim.now).addresses();
         addresses.sort();
         assert_eq!(format!("{addresses:?}"), expected);
+    }
+}
+
+#[test]
+fn srt_check_fails_on_a_rejection_only_if_it_requests_a_stream() {
+    for (keys, expected) in [
+        ("", SrtRejectPolicy::Pass),
+        ("streamid = 'read:monitor'", SrtRejectPolicy::Fail),
+        ("streamid = 'read:monitor'\nrejected = 'succeeds'", SrtRejectPolicy::Pass),
+    ] {
+        let check = format!("[check.srt]\nkind = 'srt'\nport = 8890\n{keys}");
+        let plan = config_files(&check, "[service.play]\ncheck = 'srt'\n").load().unwrap().plan;
+        let kind = &plan.targets[0].spec.check.kind;
+        assert!(matches!(kind, CheckKind::Srt(srt) if srt.on_reject == expected), "{keys}: {kind:?}");
+    }
+}
+
+#[test]
+fn unedited_mediamtx_files_set_no_published_secret() {
+    for name in ["node.yml", "origin.yml"] {
+        let text = read_repo_file(&format!("packaging/mediamtx/{name}"));
+        let secrets = text.lines().filter(|line| line.contains("-PASSWORD") || line.contains("-SECRET"));
+        let are_comments: Vec<bool> = secrets.map(|line| line.trim_start().starts_with('#')).collect();
+        assert!(!are_comments.is_empty() && !are_comments.contains(&false), "{name}");
     }
 }
 

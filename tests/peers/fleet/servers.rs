@@ -119,8 +119,12 @@ fn write_zones(directory: &Path) {
         writeln!(clusters, "[vantage.{key}]\nplace = {:?}", CLUSTERS[region * 4].2).unwrap();
     }
     for (cluster, (key, _, location)) in CLUSTERS.iter().enumerate() {
-        writeln!(clusters, "[cluster.{key}]\nplace = {location:?}\ncheck = \"port\"\n[cluster.{key}.node]")
-            .unwrap();
+        // The clients expect a recovered cluster at once.
+        writeln!(
+            clusters,
+            "[cluster.{key}]\nplace = {location:?}\ncheck = \"port\"\nramp = \"0s\"\n[cluster.{key}.node]"
+        )
+        .unwrap();
         for node in 0..NODES {
             writeln!(clusters, "{key}-{node} = [\"{}\"]", node_address(cluster, node)).unwrap();
         }

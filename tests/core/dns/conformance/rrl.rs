@@ -92,18 +92,18 @@ fn networks_and_seconds_are_counted_separately() {
     }
 }
 
-/// With `slip = n`, every nth excess response is sent empty with TC set. 0 means none, and 1 means all.
+/// With `slip = n`, every nth excess response is sent empty with TC set. 0 means none, and 1, the default, means all.
 #[test]
 fn slip_sets_the_share_of_truncated_responses() {
-    for (slip, expected) in [(0, 0), (1, 100), (2, 50), (5, 20)] {
-        let mut server = server_with_rrl(&format!("rate = 10\nslip = {slip}\n"));
+    for (slip, expected) in [("slip = 0", 0), ("", 100), ("slip = 2", 50), ("slip = 5", 20)] {
+        let mut server = server_with_rrl(&format!("rate = 10\n{slip}\n"));
         let answers: Vec<_> =
             (0..110).filter_map(|_| server.send_packet(&encode_query("live.example.com.", "SOA"))).collect();
         let empty = answers
             .iter()
             .filter(|response| response.message.has_flag("tc") && response.message.answer.is_empty())
             .count();
-        assert_eq!((answers.len() - empty, empty), (10, expected), "slip {slip}");
+        assert_eq!((answers.len() - empty, empty), (10, expected), "{slip}");
     }
 }
 
