@@ -253,8 +253,11 @@ fn write_clusters(directory: &Path, port: u16, generation: u32) {
     writeln!(text, "[check.stream]\nkind = \"hls\"\npath = \"/live.m3u8\"\nport = {port}").unwrap();
     for (cluster, (location, _)) in LOCATIONS.iter().enumerate() {
         let suffix = if cluster == FLAPPING_CLUSTER { "old".into() } else { generation.to_string() };
-        write!(text, "[cluster.c{cluster}-{suffix}]\nplace = {location}\ncheck = \"edge-{suffix}\"\n")
-            .unwrap();
+        write!(
+            text,
+            "[cluster.c{cluster}-{suffix}]\nplace = {location}\ncheck = \"edge-{suffix}\"\nramp = \"0s\"\n"
+        )
+        .unwrap();
         writeln!(text, "[cluster.c{cluster}-{suffix}.node]").unwrap();
         for node in 0..NODES {
             writeln!(text, "n{node}-{suffix} = [\"{}\"]", node_address(cluster, node)).unwrap();

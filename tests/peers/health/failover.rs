@@ -312,7 +312,8 @@ fn write_config(directory: &Path, nodes: &[NginxNode], ports: ServicePorts) -> P
     );
     let locations = ["[1.35, 103.82]", "[50.11, 8.68]", "[39.04, -77.49]"];
     for (((key, ..), location), index) in CLUSTERS.iter().zip(locations).zip(0..) {
-        write!(clusters, "[cluster.{key}]\nplace = {location}\n[cluster.{key}.node]\n").unwrap();
+        write!(clusters, "[cluster.{key}]\nplace = {location}\nramp = \"0s\"\n[cluster.{key}.node]\n")
+            .unwrap();
         for (node, number) in nodes[index * NODES..][..NODES].iter().zip(1..) {
             writeln!(
                 clusters,
