@@ -47,13 +47,19 @@ pub(super) async fn probe_flv(
         return Err(ProbeError::http_status(status, format!("for `{}`", check.resource.path)));
     }
 
-    let playback = FlvPlayback {
+    let mut playback = FlvPlayback {
         status,
         body: response.into_body(),
         _connection: connection,
         counter: FlvTagCounter::new(),
         min_tags: check.min_tags,
     };
+
+    // `tags` is for servers that cache a group of pictures, so the time to collect them is no wait for a keyframe.
+    if check.min_tags > 1 {
+        let result = deadline.wait(playback.receive_media()).await;
+        return result.ok_or_else(|| playback.timeout_error(&deadline))?.map(drop);
+    }
     wait_for_media(probe, playback, &deadline).await
 }
 
