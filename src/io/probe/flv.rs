@@ -55,7 +55,7 @@ pub(super) async fn probe_flv(
         min_tags: check.min_tags,
     };
 
-    // `tags` is for servers that cache a group of pictures, so the time to collect them is no wait for a keyframe.
+    // `tags` is for servers that cache a group of pictures, and those send media without waiting for a keyframe.
     if check.min_tags > 1 {
         let result = deadline.wait(playback.receive_media()).await;
         return result.ok_or_else(|| playback.timeout_error(&deadline))?.map(drop);

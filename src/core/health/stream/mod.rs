@@ -7,8 +7,8 @@
 //! segment_cursor       which HLS segment a target's probes request, and when a bad one counts
 //! ```
 //!
-//! A first sighting is no evidence that a stream is alive. A target gets the benefit of the doubt only if it is up,
-//! or if it is new and the stream has not stalled elsewhere. Any other must show progress before it passes.
+//! A single observation does not show that a stream is alive. It is enough to pass only if the target is up, or if the
+//! target is new and the stream has not stalled elsewhere. Any other target must show progress before it passes.
 
 pub mod media_wait;
 pub mod playlist;

@@ -76,8 +76,8 @@ impl MediaPlaylist {
 
     /// Returns how long the playlist may stay unchanged.
     ///
-    /// The target duration alone is no guide. One long segment raises it, in MediaMTX for good, and ffmpeg lowers it again
-    /// although the next segment may be as long.
+    /// The limit cannot depend on the target duration alone. One long segment raises that value, permanently in MediaMTX,
+    /// and ffmpeg lowers it again although the next segment may be as long.
     pub fn stall_limit(&self, max_age: Option<Duration>) -> Duration {
         if let Some(max_age) = max_age {
             let step = self.part_duration.or(self.median_duration()).unwrap_or_default();
@@ -137,7 +137,7 @@ impl StreamMonitor {
         let unchanged_since = progress.record_position(target.status, observation, limit, now);
         let unchanged_for = now.saturating_duration_since(unchanged_since);
         if unchanged_for > limit {
-            // `Last-Modified` may be wrong, so it is no evidence against other targets.
+            // `Last-Modified` may be wrong, so only a stall that the probes have observed affects other targets.
             if now > first_observed + limit {
                 self.record_stall(target.spec, now);
             }

@@ -7,6 +7,7 @@ use crate::authority::impact::route_succession::steered_routes;
 use crate::authority::plan::zones::ServedZone;
 use crate::dns::wire::name::Name;
 use crate::dns::wire::qname::QueryName;
+use crate::dns::zone::cname_chain::CNAME_CHAIN_MAX;
 use crate::dns::zone::lookup::LookupResult;
 use crate::dns::zone::record::{Record, rtype};
 use crate::dns::zone::version::is_newer_serial;
@@ -14,8 +15,6 @@ use crate::topology::cluster::IpFamily;
 
 /// Size of the five integers at the end of SOA RDATA: serial, refresh, retry, expire and minimum.
 const SOA_TAIL_BYTES: usize = 20;
-/// Resolvers give up on longer chains.
-const MAX_CNAME_CHAIN: usize = 16;
 
 /// Returns the changed RRsets, ignoring serials. Also returns a message for each zone whose serial did not
 /// increase although its secondaries need the change.
@@ -164,7 +163,7 @@ fn find_service_aliases<'s>(side: &DiffSide<'s>) -> Vec<&'s Name> {
     let mut aliases = Vec::new();
     for (owner, target) in &targets {
         let chain = std::iter::successors(Some(target), |name| targets.get(*name));
-        let end = chain.take(MAX_CNAME_CHAIN).last().unwrap_or(target);
+        let end = chain.take(CNAME_CHAIN_MAX).last().unwrap_or(target);
         let found =
             plan.zones.lookup(&QueryName::from_wire(end.as_wire()), &mut QueryName::default(), rtype::A);
         if matches!(found, LookupResult::Steered(_)) || plan.route_for_lookup(found).is_some() {
