@@ -85,8 +85,9 @@ pub(crate) struct PoolMemberHealth {
     is_eligible: bool,
     is_drained: bool,
     is_forced_up: bool,
-    /// The number of slots that the member has regained, if it is in a slow start.
-    slow_start_slots: Option<u8>,
+    /// If the member is in a slow start, the number of slots that it has regained, and the size of its pool. A name
+    /// that uses the whole pool keeps the pool's clients meanwhile.
+    slow_start: Option<(u8, usize)>,
     bounds: SlotBounds,
     min_nodes: u16,
     failed_at: Option<Instant>,
@@ -335,17 +336,17 @@ impl PoolHealth {
     /// The result of [`PoolHealth::state_for_members`] for nodes with one address each changes only if this
     /// changes for one of them.
     pub(crate) fn member_health(&self, member: usize) -> PoolMemberHealth {
-        // A new field does not compile until it is considered here. The ignored ones never change, or affect only the
-        // TTL or nodes with several addresses.
+        // A new field does not compile until it is considered here. The ignored ones are read by methods, never change,
+        // or affect only the TTL.
         let PoolHealth {
+            nodes,
             check_results,
             overrides,
-            slow_starts,
             bounds,
             min_nodes,
             failed_at,
             is_dynamic: _,
-            nodes: _,
+            slow_starts: _,
             upcoming: _,
             suspects: _,
         } = self;
@@ -355,7 +356,7 @@ impl PoolHealth {
             is_eligible: overrides.eligible_members().contains(member),
             is_drained: overrides.drained.contains(member),
             is_forced_up: overrides.forced_up.contains(member),
-            slow_start_slots: slow_starts.iter().find(|(slow, _)| *slow == member).map(|(_, slots)| *slots),
+            slow_start: self.slow_start_slots(member).map(|slots| (slots, nodes.len())),
             bounds: *bounds,
             min_nodes: *min_nodes,
             failed_at: *failed_at,
