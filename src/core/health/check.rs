@@ -62,6 +62,11 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
+    /// Returns the longest time that probes need to mark a working address up.
+    pub(crate) fn max_rise_time(&self) -> Duration {
+        self.interval * (self.rise + 1) + self.timeout
+    }
+
     /// Uses the default timing and thresholds.
     pub fn new(key: &str, kind: CheckKind, port: u16) -> HealthCheck {
         HealthCheck {

@@ -53,6 +53,16 @@ impl FirstSuccess {
         if has_been_up { FirstSuccess::Seen } else { FirstSuccess::Pending }
     }
 
+    pub(super) fn grace_end(self) -> Option<Instant> {
+        if let FirstSuccess::SeenByPeers(deadline) = self { Some(deadline) } else { None }
+    }
+
+    pub(super) fn expire_grace(&mut self, now: Instant) {
+        if self.grace_end().is_some_and(|deadline| deadline <= now) {
+            *self = FirstSuccess::Seen;
+        }
+    }
+
     /// Returns whether this nameserver or another one has ever seen the target up.
     pub(super) fn has_been_up(self) -> bool {
         self != FirstSuccess::Pending

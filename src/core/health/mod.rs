@@ -21,17 +21,7 @@
 //! quality          latency and loss to each cluster    TargetResult -> PathQuality (PathStats for each target)
 //! ```
 //!
-//! # Verdicts
-//!
-//! Each verdict is derived from the one before it, and responses use the last:
-//!
-//! | verdict | adds |
-//! | --- | --- |
-//! | `VerdictTracker::raw_verdict` | this nameserver's probe results |
-//! | `VerdictTracker::verdict` | hold-down and partial failure |
-//! | `TargetVerdict::effective` | the freeze during isolation, and a new target's verdict under its earlier check |
-//! | `fleet_verdict` in `state_table` | the votes of the other nameservers, if there are any |
-//! | `MemberVerdict::verdict` | the other components of a composite check, and whether a restored verdict is confirmed |
+//! [`VerdictSource`](verdict_source::VerdictSource) lists what can replace a target's own result.
 
 pub(crate) mod adaptive_timeout;
 mod address_rotation;
@@ -73,3 +63,4 @@ pub mod target;
 pub mod target_status;
 pub mod unprobeable;
 pub mod verdict;
+pub mod verdict_source;

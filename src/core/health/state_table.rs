@@ -3,8 +3,11 @@
 
 pub mod changed_checks;
 mod coverage;
+mod decide;
 mod other_family;
-pub(crate) mod records;
+pub(crate) mod peer_reports;
+mod persistence;
+mod records;
 mod reload;
 pub mod transfer;
 
@@ -14,19 +17,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::coverage::ResultCoverage;
-use self::records::PeerDetails;
 use super::certificate::CertificateExpiry;
 use super::check::{CheckKind, HealthCheck};
 use super::composite::combine_verdicts;
-use super::first_success::{FirstSuccess, UpHistory};
+use super::first_success::FirstSuccess;
 use super::probe_details::{ProbeDetail, SelfReport};
-use super::quorum::{MAX_VOTE_PROPAGATION, QuorumResult, TargetVote, VoteStatus, is_drilled};
+use super::quorum::{TargetVote, is_drilled};
 use super::record::HealthRecord;
 use super::scheduler::ProbeListEntry;
 use super::state_machine::VerdictTracker;
 use super::target::{ProbeSpec, ProbeTarget, TargetId, TargetKey};
-use super::target_status::{StoredVerdict, TargetVerdict};
+use super::target_status::TargetVerdict;
 use super::verdict::{DatedVerdict, Verdict};
+use super::verdict_source::VerdictSource;
 use crate::topology::cluster::{CheckId, ClusterId, IpFamily};
 use crate::topology::member_set::MemberSet;
 
@@ -51,18 +54,15 @@ struct HealthTableEntry {
     status: TargetVerdict,
     certificate: Option<CertificateExpiry>,
     self_report: SelfReport,
-    /// Replaces this nameserver's own verdict. `None` unless the fleet has voted on the target.
-    fleet_verdict: Option<FleetVerdict>,
+    /// Replaces this nameserver's own verdict.
+    adopted: Option<AdoptedVerdict>,
     /// When the fleet last voted the target from up to down.
     failed_at: Option<Instant>,
     /// When a down status was restored from the previous run.
     failure_restored_at: Option<Instant>,
     coverage: ResultCoverage,
-    /// The status of the node's address in the [other family](other_family), if the target follows it.
-    followed_status: Option<DatedVerdict>,
-    /// If other nameservers have taken over probing the target: when this nameserver's last verdict expires.
     /// `None` if this nameserver probes the target.
-    handoff_expiry: Option<Instant>,
+    handoff: Option<Handoff>,
     /// Whether the target has ever been up.
     first_success: FirstSuccess,
     /// Whether the target passes its probes, but a hold-down or a partial failure keeps it out of rotation.
@@ -79,14 +79,21 @@ struct HealthTableEntry {
 /// target.
 const HANDOFF_GRACE: Duration = Duration::from_secs(30);
 const RESTORED_HANDOFF_GRACE: Duration = Duration::from_secs(5);
-/// How long after a failure the votes from before it may still count: they must arrive, or their member must time out.
-const OUTDATED_VOTE_PERIOD: Duration = Duration::from_secs(7);
 /// Peers that are seen within this time after startup are assumed to have been running before this server. Their votes
 /// count at once, although they are outdated if the peer has just resumed from a pause.
 pub(crate) const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
 
+/// The last verdict on a target that other nameservers have taken over.
 #[derive(Clone, Copy, Debug)]
-struct FleetVerdict {
+struct Handoff {
+    verdict: Verdict,
+    expires_at: Instant,
+}
+
+/// A verdict from the fleet, or from the node's address in the other family.
+#[derive(Clone, Copy, Debug)]
+struct AdoptedVerdict {
+    source: VerdictSource,
     member: MemberVerdict,
     /// Since when some vantage point has seen the target as down while the fleet's verdict is up.
     split_since: Option<Instant>,
@@ -97,9 +104,9 @@ struct FleetVerdict {
 pub(crate) struct SavedTargetStatus(TargetId, HealthTableEntry);
 
 /// The verdict of a pool's check on one member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberVerdict {
-    /// The [verdict that responses use](super#verdicts).
+    /// The verdict that responses use.
     pub verdict: Verdict,
     pub without_hold_down: Verdict,
     /// When the member recovered from down. `None` if it was not down before, or if this server's own network
@@ -125,17 +132,6 @@ impl MemberVerdict {
     /// Returns whether the probes pass, even if the member is held down for flapping or partial failure.
     fn is_passing(&self) -> bool {
         matches!(self.without_hold_down, Verdict::Up | Verdict::Suspect { .. })
-    }
-
-    fn to_quorum_result(self) -> QuorumResult {
-        QuorumResult {
-            is_down: self.without_hold_down == Verdict::Down,
-            is_held: self.verdict == Verdict::Down,
-            is_split: false,
-            is_mostly_failing: self.is_mostly_failing,
-            is_draining: self.is_draining,
-            dissenting_regions: self.dissenting_regions,
-        }
     }
 
     /// Returns the verdict of the nameservers in the region with this index, ignoring hold-down.
@@ -184,7 +180,7 @@ impl HealthTable {
 
     /// Returns the verdict that responses use, or that a reload carries over. Suspect counts as up.
     pub(crate) fn up_or_down(&self, id: TargetId) -> Option<Verdict> {
-        self.entry(id).status.up_or_down()
+        self.entry(id).own_verdict().up_or_down()
     }
 
     /// Returns `false` if this nameserver cannot probe the target.
@@ -212,7 +208,7 @@ impl HealthTable {
         is_withdrawn: impl Fn(&ProbeTarget) -> bool + 'b,
     ) -> impl Iterator<Item = ProbeListEntry> + 'b {
         self.entries.iter().map(move |entry| {
-            let mut status = entry.status.clone();
+            let mut status = entry.own_status();
             if entry.is_starting() {
                 status.tracker.mark_starting();
             }
@@ -255,45 +251,6 @@ impl HealthTable {
                 < usize::from(composite.min_up)
         };
         MemberSet::ALL.iter().filter(has_too_few_layers).collect()
-    }
-
-    /// Records that the target has been up, if local probes or the fleet's votes now show that. Call it after
-    /// counting the votes. If only other nameservers have seen a newly discovered node come up, returns when
-    /// to call [`HealthTable::expire_startup_grace`].
-    pub(crate) fn record_first_success(&mut self, id: TargetId, now: Instant) -> Option<Instant> {
-        let entry = &mut self.entries[id.0 as usize];
-        if entry.status.tracker.is_passing() {
-            entry.first_success = FirstSuccess::Seen;
-        }
-        if let (FirstSuccess::Pending, Some(fleet)) = (entry.first_success, &mut entry.fleet_verdict) {
-            if entry.target.is_discovered && entry.handoff_expiry.is_some() {
-                entry.first_success = FirstSuccess::Seen;
-            } else if entry.target.is_discovered {
-                // Nameservers vote on such a node only once it has been up, so any vote is proof of that.
-                let check = &entry.target.spec.check;
-                let rise_time = check.interval * (check.rise + 1) + check.timeout;
-                entry.first_success = FirstSuccess::SeenByPeers(now + rise_time);
-                if fleet.member.is_passing() && entry.status.tracker.verdict() == Verdict::Down {
-                    // The slow start begins on all nameservers that saw the node boot.
-                    fleet.member.recovered_at = Some(now);
-                }
-            } else if fleet.member.is_passing() {
-                entry.first_success = FirstSuccess::Seen;
-            }
-        }
-        match entry.first_success {
-            FirstSuccess::SeenByPeers(deadline) => Some(deadline),
-            FirstSuccess::Pending | FirstSuccess::Seen => None,
-        }
-    }
-
-    /// Stops ignoring local failures of a node that may still be booting. Does nothing until other
-    /// nameservers saw the node come up long enough ago for local probes to have confirmed that.
-    pub(crate) fn expire_startup_grace(&mut self, id: TargetId, now: Instant) {
-        let entry = &mut self.entries[id.0 as usize];
-        if matches!(entry.first_success, FirstSuccess::SeenByPeers(deadline) if deadline <= now) {
-            entry.first_success = FirstSuccess::Seen;
-        }
     }
 
     pub(crate) fn assume_has_been_up(&mut self, id: TargetId) {
@@ -366,8 +323,8 @@ impl HealthTable {
     /// Returns `None` if the change affects neither DNS responses nor displayed details.
     pub fn update_status(&mut self, target: TargetId, status: &TargetVerdict) -> Option<ChangeEffect> {
         let entry = &mut self.entries[target.0 as usize];
-        entry.handoff_expiry = None;
-        let previous = std::mem::replace(&mut entry.status, status.clone());
+        let previous = entry.own_status();
+        entry.set_status(status.clone(), None);
         if !entry.has_fleet_record {
             entry.use_local_status();
         }
@@ -400,8 +357,8 @@ impl HealthTable {
         let simulated = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, now, None));
         let entry = &mut self.entries[target.0 as usize];
         let saved = SavedTargetStatus(target, entry.clone());
-        entry.status = simulated;
-        entry.fleet_verdict = None;
+        entry.set_status(simulated, None);
+        entry.adopted = None;
         entry.inherited_recovery = None;
         entry.use_local_status();
         saved
@@ -411,142 +368,16 @@ impl HealthTable {
         self.entries[target.0 as usize] = before;
     }
 
-    /// Call this before counting the votes. Returns when to count again.
-    pub(crate) fn withdraw_outdated_vote(
-        &mut self,
-        target: TargetId,
-        peers: &PeerDetails,
-        now: Instant,
-    ) -> Option<Instant> {
-        let entry = &mut self.entries[target.0 as usize];
-        entry.coverage.withdraw_outdated_vote(&entry.status.tracker, &entry.self_report, peers, now);
-        entry.coverage.withdrawal_expiry()
-    }
-
-    /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.
     pub(crate) fn local_vote(&self, target: TargetId) -> TargetVote {
-        let entry = self.entry(target);
-        if entry.is_starting() || entry.coverage.must_abstain(entry.status.tracker.connectivity()) {
-            return TargetVote::default();
-        }
-        TargetVote::from_tracker(&entry.status.tracker, entry.self_report.drain)
+        self.entry(target).local_vote()
     }
 
-    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
+    pub(crate) fn verdict_source(&self, target: TargetId) -> VerdictSource {
+        self.entry(target).source()
+    }
+
     pub(crate) fn target_verdict(&self, target: TargetId) -> MemberVerdict {
         self.entry(target).member_verdict()
-    }
-
-    /// Returns until when one vote is enough to keep the target down. A member that joins or leaves just after a
-    /// failure could otherwise give outdated votes the majority.
-    ///
-    /// A restored failure may be long over, so it yields once two members reach the target: this one, or the
-    /// `passing_peers`.
-    pub(crate) fn recovery_veto_deadline(
-        &self,
-        target: TargetId,
-        passing_peers: usize,
-        now: Instant,
-    ) -> Option<Instant> {
-        let entry = self.entry(target);
-        // A process that has never reached the target may have been outvoted since before its start.
-        let tracker = &entry.status.tracker;
-        let has_reached = tracker.failure_timeline().last_success.is_some();
-        let seen_at = if has_reached { tracker.went_down_at() } else { None };
-        let restored_at =
-            if passing_peers + usize::from(has_reached) < 2 { entry.failure_restored_at } else { None };
-        let failed_at = entry.failed_at.max(seen_at).max(restored_at.map(|at| at + DISCOVERY_PERIOD))?;
-        Some(failed_at + OUTDATED_VOTE_PERIOD)
-            .filter(|until| now < *until && entry.member_verdict().without_hold_down == Verdict::Down)
-    }
-
-    /// If `quorum` is `None`, this nameserver's own verdict applies, unless it has withdrawn its vote.
-    ///
-    /// Returns when to call this again: disagreement between nameservers makes an address suspect only
-    /// temporarily, and this nameserver's last verdict on an address that others probe expires.
-    pub(crate) fn apply_quorum_result(
-        &mut self,
-        target: TargetId,
-        quorum: Option<QuorumResult>,
-        now: Instant,
-    ) -> Option<Instant> {
-        let entry = &mut self.entries[target.0 as usize];
-        let previous = entry.fleet_verdict.take();
-        let last_result = match previous {
-            Some(previous) if entry.coverage.is_vote_withdrawn() => Some(previous.member.to_quorum_result()),
-            _ => None,
-        };
-        let Some(QuorumResult {
-            is_down,
-            is_held,
-            is_split,
-            is_mostly_failing,
-            is_draining,
-            dissenting_regions,
-        }) = quorum.or(last_result)
-        else {
-            if let (Some(until), Some(_)) = (&mut entry.handoff_expiry, previous) {
-                // The nameservers that probed this target are gone. Their verdict applies until this one has
-                // its own.
-                *until = now + HANDOFF_GRACE;
-            }
-            let expiry = entry.handoff_expiry.filter(|until| *until > now);
-            if entry.handoff_expiry.is_some() && expiry.is_none() {
-                entry.status.effective = Verdict::Unknown;
-            }
-            return expiry;
-        };
-
-        let local = entry.member_verdict();
-        let before = previous.map(|previous| previous.member);
-        if is_down && before.unwrap_or(local).is_passing() {
-            entry.failed_at = Some(now);
-        }
-
-        let suspect_until = match entry.status.effective {
-            Verdict::Suspect { until }
-                if TargetVote::from_tracker(&entry.status.tracker, false).status == VoteStatus::Up =>
-            {
-                Some(until)
-            }
-            _ => None,
-        };
-        let split_since = is_split.then(|| previous.and_then(|previous| previous.split_since).unwrap_or(now));
-        let until = split_since.map(|since| since + MAX_VOTE_PROPAGATION).filter(|until| *until > now);
-        let without_hold_down = match (is_down, suspect_until.or(until)) {
-            (true, _) => Verdict::Down,
-            (false, Some(until)) => Verdict::Suspect { until },
-            (false, None) => Verdict::Up,
-        };
-
-        let recovered_at = match before {
-            _ if is_down => None,
-            Some(before) if before.without_hold_down == Verdict::Down => Some(now),
-            Some(before) => before.recovered_at,
-            // A node that only peers probe has passed an edited check. It gets a slow start, like the others.
-            None if entry.is_replacement && local.without_hold_down == Verdict::Down => Some(now),
-            None => local.recovered_at,
-        };
-
-        let verdict = if is_held { Verdict::Down } else { without_hold_down };
-        let member_verdict = MemberVerdict {
-            verdict,
-            without_hold_down,
-            recovered_at,
-            is_released: false,
-            is_draining,
-            is_mostly_failing,
-            is_slow: local.is_slow,
-            is_responding: local.is_responding,
-            is_drilled: false,
-            dissenting_regions,
-        };
-
-        if entry.handoff_expiry.is_some() {
-            entry.status.effective = verdict;
-        }
-        entry.fleet_verdict = Some(FleetVerdict { member: member_verdict, split_since });
-        until
     }
 
     /// Restarts the slow start of a target that a hold-down has kept out of rotation until now. A target that its
@@ -568,15 +399,14 @@ impl HealthTable {
     /// briefly, until those report theirs.
     pub(crate) fn hand_off_target(&mut self, target: TargetId, now: Instant) {
         let entry = &mut self.entries[target.0 as usize];
-        if entry.handoff_expiry.is_some() {
+        if entry.handoff.is_some() {
             return;
         }
         // A verdict from before a restart is not worth more than the time that the peers need for a vote.
         let grace =
             if entry.status.tracker.is_unconfirmed() { RESTORED_HANDOFF_GRACE } else { HANDOFF_GRACE };
-        entry.status =
-            TargetVerdict { effective: entry.member_verdict().verdict, ..TargetVerdict::unknown(now) };
-        entry.handoff_expiry = Some(now + grace);
+        let handoff = Handoff { verdict: entry.member_verdict().verdict, expires_at: now + grace };
+        entry.set_status(TargetVerdict::unknown(now), Some(handoff));
         entry.has_fleet_record = true;
         (entry.certificate, entry.self_report) = Default::default();
     }
@@ -585,9 +415,9 @@ impl HealthTable {
     pub(crate) fn take_over_target(&mut self, target: TargetId) {
         let entry = &mut self.entries[target.0 as usize];
         let DatedVerdict { verdict, since, .. } = entry.record.status;
-        if entry.handoff_expiry.is_some() && verdict == Verdict::Up {
-            entry.status = TargetVerdict::from_tracker(VerdictTracker::from_verdict(verdict, since, None));
-            entry.handoff_expiry = None;
+        if entry.handoff.is_some() && verdict == Verdict::Up {
+            let tracker = VerdictTracker::from_verdict(verdict, since, None);
+            entry.set_status(TargetVerdict::from_tracker(tracker), None);
         }
     }
 
@@ -629,66 +459,6 @@ impl HealthTable {
         (entry.self_report != before).then_some(id)
     }
 
-    /// Returns the verdicts of all addresses that were ever probed or up.
-    pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
-        let to_stored = |entry: &HealthTableEntry| {
-            let spec = &entry.target.spec;
-            let has_been_up = entry.first_success.has_been_up();
-            // The fleet's status is stored if peers probe the target or outvote this server. It then applies after a
-            // restart, until their votes arrive.
-            let differs = |fleet: &FleetVerdict| {
-                entry.handoff_expiry.is_some()
-                    || fleet.member.is_passing() != entry.status.tracker.is_passing()
-            };
-            let voted = entry.fleet_verdict.filter(differs).map(|_| {
-                let DatedVerdict { verdict, since, cause } = entry.record.status.clone();
-                TargetVerdict::from_tracker(
-                    VerdictTracker::from_verdict(verdict, since, cause).into_unconfirmed(now, None),
-                )
-            });
-            let stored = voted.as_ref().unwrap_or(&entry.status).to_stored(spec, has_been_up, now);
-            stored.or_else(|| has_been_up.then(|| StoredVerdict::without_result(spec)))
-        };
-        self.entries.iter().filter_map(to_stored).collect()
-    }
-
-    /// Restores health verdicts from the state file for the probe targets whose health is still unknown. A
-    /// stored entry must match the target's probed address, port and check kind. If several match, the one
-    /// with the same cluster, node, address and check name is preferred.
-    ///
-    /// Also restores which targets have ever been up. Without any stored entries, configured nodes are
-    /// assumed to have been.
-    pub(crate) fn restore_verdicts(&mut self, stored: &[StoredVerdict], now: Instant) {
-        let mut by_probe_addr: HashMap<(SocketAddr, &str), Vec<&StoredVerdict>> = HashMap::new();
-        for old in stored {
-            by_probe_addr.entry((old.probe_addr, &old.kind)).or_default().push(old);
-        }
-        let history = UpHistory::new(stored.iter().map(|old| (&old.key, old.has_been_up)));
-        for entry in &mut self.entries {
-            let spec = &entry.target.spec;
-            let is_assumed_up = stored.is_empty() && !entry.target.is_discovered;
-            entry.first_success =
-                FirstSuccess::from_history(history.has_been_up(&spec.key).unwrap_or(is_assumed_up));
-            entry.was_starting = entry.is_starting();
-            let Some(candidates) = by_probe_addr.get(&(spec.probe_addr, spec.check.kind.as_str())) else {
-                continue;
-            };
-            let old = candidates.iter().find(|old| old.key == spec.key).or(candidates.first());
-            if let Some(status) = old.and_then(|old| old.to_target_verdict(now))
-                && entry.status.tracker.verdict() == Verdict::Unknown
-            {
-                if !status.tracker.is_passing() {
-                    entry.failure_restored_at = Some(now);
-                    entry.coverage.record_restored_failure();
-                }
-                entry.status = status;
-                entry.use_local_status();
-            }
-        }
-
-        self.restore_lone_failures();
-    }
-
     /// `id` must come from the configuration for which this table was built.
     fn entry(&self, id: TargetId) -> &HealthTableEntry {
         &self.entries[id.0 as usize]
@@ -711,6 +481,39 @@ fn is_composite_responding(min_up: u8, layers: impl Iterator<Item = MemberVerdic
 }
 
 impl HealthTableEntry {
+    fn set_status(&mut self, status: TargetVerdict, handoff: Option<Handoff>) {
+        self.status = status;
+        self.handoff = handoff;
+    }
+
+    /// Returns the verdict that applies unless one is adopted.
+    fn own_verdict(&self) -> Verdict {
+        self.handoff.map_or(self.status.effective, |handoff| handoff.verdict)
+    }
+
+    fn own_status(&self) -> TargetVerdict {
+        let source = if self.handoff.is_some() { VerdictSource::Handoff } else { self.status.source };
+        TargetVerdict { tracker: self.status.tracker.clone(), effective: self.own_verdict(), source }
+    }
+
+    fn source(&self) -> VerdictSource {
+        match (self.adopted, self.status.source) {
+            (Some(adopted), _) => adopted.source,
+            _ if self.own_verdict() == Verdict::Unknown => VerdictSource::Probes,
+            _ if self.handoff.is_some() => VerdictSource::Handoff,
+            (None, VerdictSource::Probes) if self.status.tracker.is_unconfirmed() => VerdictSource::Restored,
+            (None, source) => source,
+        }
+    }
+
+    /// Abstains while a discovered node is still booting, or if this server has no result that the fleet can use.
+    fn local_vote(&self) -> TargetVote {
+        if self.is_starting() || self.coverage.must_abstain(self.status.tracker.connectivity()) {
+            return TargetVote::default();
+        }
+        TargetVote::from_tracker(&self.status.tracker, self.self_report.drain)
+    }
+
     /// Returns whether a discovered node is still booting: it fails local probes, and has never been up or
     /// only just came up for other nameservers.
     fn is_starting(&self) -> bool {
@@ -727,15 +530,15 @@ impl HealthTableEntry {
         }
     }
 
-    /// Returns the fleet's verdict if there is one, otherwise this nameserver's own.
     fn probed_verdict(&self) -> MemberVerdict {
         let is_responding = self.record.is_responding == Some(true);
-        if let Some(fleet) = &self.fleet_verdict {
-            return MemberVerdict { is_responding, ..fleet.member };
+        if let Some(adopted) = &self.adopted {
+            return MemberVerdict { is_responding, is_slow: self.record.is_slow, ..adopted.member };
         }
 
-        let TargetVerdict { tracker, effective } = &self.status;
-        let is_held = *effective == Verdict::Down && tracker.is_passing();
+        let tracker = &self.status.tracker;
+        let effective = self.own_verdict();
+        let is_held = effective == Verdict::Down && tracker.is_passing();
         // A verdict restored after a restart counts as suspect until a probe confirms it, which shortens the
         // TTL. After a late or failed probe it counts as unknown, so that nodes known to be up are preferred.
         let unconfirmed_since = if tracker.is_unconfirmed() { tracker.last_result_at() } else { None };
@@ -746,14 +549,14 @@ impl HealthTableEntry {
         };
 
         let without_hold_down =
-            downgrade_restored(if is_held { tracker.raw_verdict().verdict } else { *effective });
+            downgrade_restored(if is_held { tracker.raw_verdict().verdict } else { effective });
         let recovered_at = match without_hold_down {
             Verdict::Down => None,
             _ => tracker.recovered_at().or(self.inherited_recovery),
         };
 
         MemberVerdict {
-            verdict: downgrade_restored(*effective),
+            verdict: downgrade_restored(effective),
             without_hold_down,
             recovered_at,
             is_released: false,

@@ -64,6 +64,10 @@ pub(crate) enum Connectivity {
 }
 
 impl Connectivity {
+    pub(crate) fn lacks_only_this_family(self) -> bool {
+        matches!(self, Connectivity::FamilySuspected | Connectivity::FamilyLost)
+    }
+
     pub(crate) fn is_lost(self) -> bool {
         matches!(self, Connectivity::FamilyLost | Connectivity::Lost)
     }

@@ -349,7 +349,7 @@ fn target_status(
         certificate_ends_soon: state.health.certificate.map(|certificate| certificate.is_expiring_soon()),
         certificate_expires_in_s: (state.health.certificate.filter(CertificateExpiry::is_expiring_soon))
             .map(|certificate| certificate.expires_at().saturating_duration_since(now).as_secs()),
-        follows_other_family: state.health.follows_other_family,
+        follows_other_family: state.follows_other_family(),
         load: load.map(|load| (100.0 * load).round() / 100.0),
         clients: state.health.self_report.clients,
         drain: state.health.self_report.drain,

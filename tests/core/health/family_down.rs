@@ -192,7 +192,7 @@ fn address_that_cannot_be_probed_follows_the_other_family() {
                 .pools
                 .iter()
                 .flat_map(|pools| &pools.targets)
-                .filter(|state| state.health.follows_other_family)
+                .filter(|state| state.follows_other_family())
                 .count()
         };
         assert_eq!(followers(&sim), 2);

@@ -123,8 +123,8 @@ impl ProbeScheduler {
 
     fn apply_connectivity(&mut self, family: IpFamily, connectivity: Connectivity) {
         // During a freeze, `freeze_verdicts` attributes the failures.
-        let explains_failures = self.detectors[family as usize].since.is_none()
-            && matches!(connectivity, Connectivity::FamilySuspected | Connectivity::FamilyLost);
+        let explains_failures =
+            self.detectors[family as usize].since.is_none() && connectivity.lacks_only_this_family();
         let lost_at = self.family_targets(family).filter_map(ScheduledTarget::last_success).max();
         let has_worked_since_start = self.family_targets(family).any(ScheduledTarget::has_passed_since_start);
 

@@ -234,7 +234,7 @@ impl ProbeScheduler {
                     if is_certain
                         || tracked == Verdict::Up
                         || frozen == tracked
-                        || recovering_for >= scheduled.max_recovery_time(RECOVERY_GRACE) =>
+                        || recovering_for >= scheduled.spec.check.max_rise_time().max(RECOVERY_GRACE) =>
                 {
                     scheduled.frozen = None;
                     self.dirty.insert(*serial);

@@ -349,9 +349,9 @@ impl ProbeScheduler {
                 continue;
             };
             let tracker = scheduled.timer.tracker();
-            let effective = scheduled.effective_verdict();
+            let (effective, source) = scheduled.decide();
             if !scheduled.reported.is_up_to_date(tracker, effective) {
-                scheduled.reported = TargetVerdict { tracker: tracker.clone(), effective };
+                scheduled.reported = TargetVerdict { tracker: tracker.clone(), effective, source };
                 self.pending_report.statuses.push((scheduled.spec.clone(), scheduled.reported.clone()));
             }
         }
@@ -437,24 +437,23 @@ impl ProbeScheduler {
     fn add_target(&mut self, entry: &ProbeListEntry, is_canary: bool, now: Instant) -> u64 {
         let serial = self.next_serial;
         self.next_serial += 1;
-        let TargetVerdict { tracker, effective } = entry.status.clone();
-        let provisional =
-            (tracker.verdict() == Verdict::Unknown && effective != Verdict::Unknown).then_some(effective);
+        let TargetVerdict { tracker, effective, source } = entry.status.clone();
+        let is_provisional = tracker.verdict() == Verdict::Unknown && effective != Verdict::Unknown;
+        let expiry = now + entry.spec.check.max_rise_time().max(PROVISIONAL_LIFETIME);
+
         let timer =
             ProbeTimer::new(&entry.spec.key, entry.spec.check.clone(), tracker, self.align_to_grid(now));
-        let mut scheduled = ScheduledTarget {
+        let scheduled = ScheduledTarget {
             spec: entry.spec.clone(),
             timer,
             is_canary,
             is_blocked: false,
-            provisional: None,
+            provisional: is_provisional.then_some((effective, source, expiry)),
             frozen: None,
             reported: entry.status.clone(),
             wakeup: None,
             local_error: None,
         };
-        scheduled.provisional =
-            provisional.map(|verdict| (verdict, now + scheduled.max_recovery_time(PROVISIONAL_LIFETIME)));
         self.targets.insert(serial, scheduled);
         serial
     }

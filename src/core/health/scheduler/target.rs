@@ -10,8 +10,8 @@ use crate::health::reprobe_budget::ReprobeBudget;
 use crate::health::stream::PriorStatus;
 use crate::health::target::ProbeSpec;
 use crate::health::target_status::{MAX_VERDICT_AGE, TargetVerdict};
-use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::{DRILL_LAYER, ProbeResult, TimedProbeResult, Verdict};
+use crate::health::verdict_source::VerdictSource;
 
 /// A target in the probe scheduler.
 #[derive(Debug)]
@@ -21,9 +21,8 @@ pub(super) struct ScheduledTarget {
     pub(super) is_canary: bool,
     /// Whether the target is a [blocked canary](super::canaries).
     pub(super) is_blocked: bool,
-    /// For a target that a reload has changed: the last verdict on its address, and when that expires if no
-    /// probe completes first.
-    pub(super) provisional: Option<(Verdict, Instant)>,
+    /// The verdict that a new target starts with, and when that expires if no probe completes first.
+    pub(super) provisional: Option<(Verdict, VerdictSource, Instant)>,
     /// The verdict that applies while this server is isolated, until the target is up again.
     pub(super) frozen: Option<Verdict>,
     /// The status last reported to the publisher.
@@ -69,19 +68,20 @@ impl ScheduledTarget {
         !matches!(self.spec.check.kind, CheckKind::Exec(_))
     }
 
-    /// Returns up if probes say so; otherwise the frozen verdict, the provisional one, or else the one from
-    /// probes. A failure that is attributed to the loss of one address family counts as up.
     pub(super) fn effective_verdict(&self) -> Verdict {
+        self.decide().0
+    }
+
+    pub(super) fn decide(&self) -> (Verdict, VerdictSource) {
         let tracker = self.timer.tracker();
-        let lacks_family =
-            matches!(tracker.connectivity(), Connectivity::FamilySuspected | Connectivity::FamilyLost);
+        let is_family_at_fault = tracker.connectivity().lacks_only_this_family() && tracker.is_local_fault();
 
         match (tracker.verdict(), self.frozen, self.provisional) {
-            (Verdict::Up, ..) => Verdict::Up,
-            (_, Some(frozen), _) => frozen,
-            (Verdict::Down, None, _) if lacks_family && tracker.is_local_fault() => Verdict::Up,
-            (Verdict::Unknown, None, Some((provisional, _))) => provisional,
-            (tracked, ..) => tracked,
+            (Verdict::Up, ..) => (Verdict::Up, VerdictSource::Probes),
+            (tracked, Some(frozen), _) if frozen != tracked => (frozen, VerdictSource::Frozen),
+            (Verdict::Down, None, _) if is_family_at_fault => (Verdict::Up, VerdictSource::FamilyLost),
+            (Verdict::Unknown, None, Some((provisional, source, _))) => (provisional, source),
+            (tracked, ..) => (tracked, VerdictSource::Probes),
         }
     }
 
@@ -101,16 +101,9 @@ impl ScheduledTarget {
         self.timer.tracker().failure_timeline().last_success
     }
 
-    /// Returns the longest time that health probes need to mark this address up if it is working, whatever
-    /// its current verdict, but at least `min`.
-    pub(super) fn max_recovery_time(&self, min: Duration) -> Duration {
-        let check = &self.spec.check;
-        min.max(check.interval * (check.rise + 1) + check.timeout)
-    }
-
     /// Expires a provisional verdict, a suspect one well past its deadline, or any without recent results.
     pub(super) fn expire_stale_state(&mut self, now: Instant, budget: &mut ReprobeBudget) {
-        self.provisional = self.provisional.filter(|(_, until)| now < *until);
+        self.provisional = self.provisional.filter(|(.., until)| now < *until);
         if self.frozen.is_some() {
             return; // Verdicts do not expire during isolation.
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::records::PeerDetails;
+use super::peer_reports::PeerDetails;
 use crate::health::probe_details::SelfReport;
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target_status::MAX_VERDICT_AGE;
@@ -59,7 +59,6 @@ enum VoteWithdrawal {
 }
 
 impl ResultCoverage {
-    /// Call this before counting the votes.
     pub(super) fn withdraw_outdated_vote(
         &mut self,
         tracker: &VerdictTracker,
@@ -102,10 +101,12 @@ impl ResultCoverage {
         ResultCoverage { withdrawal, ..ResultCoverage::default() }
     }
 
-    /// Remembers the `status` that the peers' results have supported until now. A failure that is younger than
-    /// `min_failure_age` may be that of a peer's network.
-    pub(super) fn remember_peer_result(
+    /// Records who can probe the target now. `status` is what the results have supported until now. A failure that is
+    /// younger than `min_failure_age` may be that of a nameserver's network.
+    pub(super) fn update_source(
         &mut self,
+        tracker: &VerdictTracker,
+        peers: &PeerDetails,
         status: &DatedVerdict,
         min_failure_age: Duration,
         now: Instant,
@@ -116,20 +117,23 @@ impl ResultCoverage {
         } else {
             self.last_peer_result.take_if(|last| now >= last.at + MAX_VERDICT_AGE);
         }
-    }
 
-    /// Call this before `update_lone_failure`. A failure that is younger than `min_failure_age` may be that of a
-    /// nameserver's network.
-    pub(super) fn confirm_lone_failure(&mut self, min_failure_age: Duration, now: Instant) {
         if let Some(LoneFailure::Since(since)) = self.lone_failure
             && now >= since + min_failure_age
         {
             self.lone_failure = Some(LoneFailure::Confirmed);
         }
+
+        self.has_been_probed |= peers.has_result || tracker.can_probe() && tracker.has_result();
+        self.source = match (peers.has_result, tracker.can_probe()) {
+            (true, _) => ResultSource::Peer,
+            (false, true) => ResultSource::Local,
+            (false, false) => ResultSource::Nobody,
+        };
     }
 
     pub(super) fn update_lone_failure(&mut self, is_down: bool, is_other_family_up: bool, now: Instant) {
-        let has_result = !self.is_unprobeable();
+        let has_result = !self.has_no_prober();
         self.lone_failure = match self.lone_failure {
             Some(LoneFailure::Confirmed) if is_down || !has_result => Some(LoneFailure::Confirmed),
             earlier if has_result && is_down && is_other_family_up => {
@@ -148,19 +152,6 @@ impl ResultCoverage {
         self.lone_failure == Some(LoneFailure::Confirmed)
     }
 
-    pub(super) fn update_source(&mut self, tracker: &VerdictTracker, has_peer_result: bool) {
-        let is_cut_off =
-            tracker.connectivity() != Connectivity::Working && tracker.raw_verdict().verdict != Verdict::Up;
-        let can_probe = !tracker.is_unprobeable() && !is_cut_off;
-
-        self.has_been_probed |= has_peer_result || can_probe && tracker.has_result();
-        self.source = match (has_peer_result, can_probe) {
-            (true, _) => ResultSource::Peer,
-            (false, true) => ResultSource::Local,
-            (false, false) => ResultSource::Nobody,
-        };
-    }
-
     pub(super) fn record_restored_failure(&mut self) {
         self.has_been_probed = true;
     }
@@ -168,7 +159,7 @@ impl ResultCoverage {
     /// Returns whether this nameserver has no result that the fleet can use.
     pub(super) fn must_abstain(&self, connectivity: Connectivity) -> bool {
         // The votes settle a suspicion, unless this would be the only one.
-        let is_unsettled = connectivity == Connectivity::FamilySuspected && self.is_unprobeable();
+        let is_unsettled = connectivity == Connectivity::FamilySuspected && self.has_no_prober();
         self.is_vote_withdrawn() || connectivity.is_lost() || is_unsettled
     }
 
@@ -176,8 +167,7 @@ impl ResultCoverage {
         self.withdrawal.is_some()
     }
 
-    /// Returns whether no nameserver can probe the target.
-    pub(super) fn is_unprobeable(&self) -> bool {
+    pub(super) fn has_no_prober(&self) -> bool {
         self.source == ResultSource::Nobody
     }
 

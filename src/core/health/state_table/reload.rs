@@ -12,6 +12,7 @@ use crate::health::record::HealthRecord;
 use crate::health::target::{ProbeTarget, TargetId};
 use crate::health::target_status::TargetVerdict;
 use crate::health::verdict::Verdict;
+use crate::health::verdict_source::VerdictSource;
 
 /// How an old check of an address relates to a new or changed one, closest last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,18 +62,22 @@ impl HealthTable {
                 };
                 (relation, self.entry(*id))
             });
-            let predecessor = candidates
-                .max_by_key(|(relation, old)| (*relation, old.status.up_or_down() == Some(Verdict::Up)));
+            let predecessor = candidates.max_by_key(|(relation, old)| {
+                (*relation, old.own_verdict().up_or_down() == Some(Verdict::Up))
+            });
 
             let has_been_up = history.has_been_up(&target.spec.key).unwrap_or(false);
             let mut entry = HealthTableEntry::unknown(target, FirstSuccess::from_history(has_been_up), now);
             if let Some((relation, old)) = predecessor {
-                entry.inherit_status(old, relation);
+                entry.inherit_status(old, relation, now);
             } else if let Some(stalled) = stopped_streams.get(&*entry.target.spec.key.check)
                 && !entry.was_starting
             {
                 // An unknown target would get every client, because it is preferred to failing open.
-                entry.status.effective = Verdict::Down;
+                entry.set_status(
+                    TargetVerdict::provisional(Verdict::Down, VerdictSource::StoppedStream, now),
+                    None,
+                );
                 entry.record.copy_symptom(stalled);
             }
             table.push_entry(entry);
@@ -123,12 +128,11 @@ impl HealthTableEntry {
             status,
             certificate: None,
             self_report: SelfReport::default(),
-            fleet_verdict: None,
+            adopted: None,
             failed_at: None,
             failure_restored_at: None,
             coverage: ResultCoverage::default(),
-            followed_status: None,
-            handoff_expiry: None,
+            handoff: None,
             first_success,
             is_held_out: false,
             released_at: None,
@@ -137,8 +141,9 @@ impl HealthTableEntry {
         }
     }
 
-    fn inherit_status(&mut self, old: &HealthTableEntry, relation: CheckRelation) {
-        self.status.effective = old.status.up_or_down().unwrap_or(Verdict::Unknown);
+    fn inherit_status(&mut self, old: &HealthTableEntry, relation: CheckRelation, now: Instant) {
+        let verdict = old.own_verdict().up_or_down().unwrap_or_default();
+        self.set_status(TargetVerdict::provisional(verdict, VerdictSource::EarlierCheck, now), None);
         if relation == CheckRelation::Unrelated {
             return;
         }
@@ -146,7 +151,7 @@ impl HealthTableEntry {
         self.is_replacement = true;
         // The old symptom applies until the new check has failed too.
         self.record.copy_symptom(&old.record);
-        self.fleet_verdict = old.fleet_verdict;
+        self.adopted = old.adopted;
         self.inherited_recovery = old.member_verdict().recovered_at;
         self.coverage = old.coverage.for_changed_check();
         self.self_report.stale_lookup.clone_from(&old.self_report.stale_lookup);

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::{FleetVerdict, HealthTable, HealthTableEntry, MemberVerdict};
+use super::{AdoptedVerdict, HealthTable, HealthTableEntry, MemberVerdict};
 use crate::health::first_success::FirstSuccess;
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target::TargetKey;
 use crate::health::target_status::TargetVerdict;
 use crate::health::verdict::{FAILURE_LAYERS, FailureCause, Verdict};
+use crate::health::verdict_source::VerdictSource;
 
 /// A health status without its deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,11 +165,8 @@ impl LiveTargetHealth {
             recovered_at: self.recovered_ms_ago.map(Duration::from_millis).map(ago),
             is_draining: self.draining,
             is_mostly_failing: self.mostly_failing,
-            is_slow: false,
-            is_responding: false,
-            is_released: false,
-            is_drilled: false,
             dissenting_regions: dissenting.fold(0, |mask, (_, bit)| mask | 1 << bit),
+            ..MemberVerdict::default()
         };
 
         let cause = self.cause.as_deref().and_then(|cause| {
@@ -178,9 +176,9 @@ impl LiveTargetHealth {
         });
         let since = ago(Duration::from_secs(self.age_s));
 
-        entry.status =
-            TargetVerdict::from_tracker(VerdictTracker::from_verdict(member.verdict, since, cause));
-        entry.fleet_verdict = Some(FleetVerdict { member, split_since: None });
+        let tracker = VerdictTracker::from_verdict(member.verdict, since, cause);
+        entry.set_status(TargetVerdict::from_tracker(tracker), None);
+        entry.adopted = Some(AdoptedVerdict::new(VerdictSource::Votes, member));
         entry.self_report.drain = self.draining;
         entry.record = entry.local_record();
         entry.first_success = FirstSuccess::from_history(!self.never_up);

@@ -225,7 +225,7 @@ impl SurveyedNode {
 fn is_status_confirmed(state: &TargetState, latest_result: Option<LatestResult>) -> bool {
     match state.effective_verdict {
         // No probe can be expected for these.
-        _ if state.health.follows_other_family => true,
+        _ if state.follows_other_family() => true,
         Verdict::Unknown => true,
         Verdict::Up => latest_result == Some(LatestResult::Passed),
         Verdict::Suspect { .. } => false,

@@ -33,13 +33,13 @@ pub(crate) fn may_be_isolated(snapshot: &Snapshot) -> bool {
 /// Returns whether there are addresses that this server cannot probe, and all of them follow the other family.
 pub(super) fn is_covered_by_other_family(snapshot: &Snapshot) -> bool {
     let mut unprobeable = all_targets(snapshot).filter(|state| state.local.is_unprobeable()).peekable();
-    unprobeable.peek().is_some() && unprobeable.all(|state| state.health.follows_other_family)
+    unprobeable.peek().is_some() && unprobeable.all(|state| state.follows_other_family())
 }
 
 fn describe_isolation(snapshot: &Snapshot) -> String {
     let effect = if is_covered_by_other_family(snapshot) {
         "these addresses follow their nodes' results in the other address family"
-    } else if all_targets(snapshot).any(|state| state.health.follows_other_family) {
+    } else if all_targets(snapshot).any(|state| state.follows_other_family()) {
         "some addresses follow their nodes' results in the other address family, and the rest keep their last \
          known health status"
     } else {

@@ -144,7 +144,7 @@ fn find_stale_lookup<'s>(
 fn find_missing_result(state: &TargetState, now: Instant) -> Option<(Duration, Option<&str>)> {
     let (since, cause) = state.local.missing_result()?;
     let (since, cause) = match state.is_probed_by_peers {
-        true if state.health.follows_other_family => (since, None),
+        true if state.follows_other_family() => (since, None),
         // The nameservers that probe a booting node do not vote on it.
         true if state.effective_verdict != Verdict::Unknown || state.is_starting => return None,
         true => (since.max(state.health.status.since), state.health.cause()),
