@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Publisher;
-use super::pools::{PoolInputs, build_cluster_pools};
+use super::pools::build_cluster_pools;
 use super::reloads::target_ranges;
-use super::spare_capacity::SpareCapacity;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::ClusterPools;
 use crate::health::drill::NodeKeys;
@@ -198,23 +197,7 @@ impl Publisher {
         for region_index in regions {
             self.fleet.regional_pools.remove(&(region_index, cluster));
             if dissenting >> region_index & 1 == 1 {
-                let spare_capacity = SpareCapacity {
-                    plan: &self.plan,
-                    pools: &self.pools,
-                    reranking: &self.reranking,
-                    answers: &self.service_answers,
-                };
-                let input = PoolInputs {
-                    plan: &self.plan,
-                    health_table: &self.health,
-                    overrides: &self.overrides,
-                    failbacks: &self.failbacks,
-                    admissions: &self.admissions,
-                    probe_shares: &self.fleet.probe_shares,
-                    spare_capacity,
-                    region: Some(region_index),
-                    now,
-                };
+                let input = self.pool_inputs(&self.pools, Some(region_index), now);
                 let pools = build_cluster_pools(&input, cluster, std::iter::empty()).pools;
                 self.fleet.regional_pools.insert((region_index, cluster), Arc::new(pools));
             }

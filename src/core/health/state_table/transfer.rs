@@ -11,7 +11,7 @@ use crate::health::first_success::FirstSuccess;
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target::TargetKey;
 use crate::health::target_status::TargetVerdict;
-use crate::health::verdict::{FAILURE_LAYERS, FailureCause, Verdict};
+use crate::health::verdict::{FailureCause, Verdict};
 use crate::health::verdict_source::VerdictSource;
 
 /// A health status without its deadline.
@@ -169,11 +169,8 @@ impl LiveTargetHealth {
             ..MemberVerdict::default()
         };
 
-        let cause = self.cause.as_deref().and_then(|cause| {
-            let (layer, message) = cause.split_once(": ")?;
-            let layer = FAILURE_LAYERS.iter().copied().find(|known| *known == layer)?;
-            Some(FailureCause::from_stored(layer, message))
-        });
+        let parts = self.cause.as_deref().and_then(|cause| cause.split_once(": "));
+        let cause = parts.and_then(|(layer, message)| FailureCause::from_stored(layer, message));
         let since = ago(Duration::from_secs(self.age_s));
 
         let tracker = VerdictTracker::from_verdict(member.verdict, since, cause);
