@@ -656,7 +656,7 @@ impl ProberHarness {
     /// Waits until all targets in `ids` have `verdict`.
     async fn wait_for_verdict(&mut self, ids: &[u32], verdict: Verdict) {
         let started = Instant::now();
-        while ids.iter().any(|id| self.table.dated_verdict(TargetId(*id)).verdict != verdict) {
+        while ids.iter().any(|id| self.table.record(TargetId(*id)).status.verdict != verdict) {
             let remaining = TEST_TIMEOUT.saturating_sub(started.elapsed());
             let next = tokio::time::timeout(remaining, self.receive_message());
             next.await.unwrap_or_else(|_| panic!("targets {ids:?} did not become {}", verdict.as_str()));
@@ -687,10 +687,10 @@ async fn first_probe_result_sets_the_verdict() {
     for (addr, verdict) in [(spawn_silent_server().await, Verdict::Up), (closed_addr().await, Verdict::Down)]
     {
         let (mut prober, mut result_count) = (ProberHarness::new(&[(CheckKind::Tcp, addr)], 100), 0);
-        while prober.table.dated_verdict(TargetId(0)).verdict == Verdict::Unknown {
+        while prober.table.record(TargetId(0)).status.verdict == Verdict::Unknown {
             result_count += usize::from(prober.receive_message().await.is_some());
         }
-        assert_eq!((result_count, prober.table.dated_verdict(TargetId(0)).verdict), (1, verdict));
+        assert_eq!((result_count, prober.table.record(TargetId(0)).status.verdict), (1, verdict));
     }
 }
 
@@ -701,9 +701,9 @@ async fn reload_keeps_verdicts_and_probes_new_targets() {
     let mut prober = ProberHarness::new(std::slice::from_ref(&existing), 100);
     prober.wait_for_verdict(&[0], Verdict::Up).await;
     prober.reload(&[existing, new]);
-    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
+    assert_eq!(prober.table.record(TargetId(0)).status.verdict, Verdict::Up);
     prober.wait_for_verdict(&[1], Verdict::Down).await;
-    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Up);
+    assert_eq!(prober.table.record(TargetId(0)).status.verdict, Verdict::Up);
 }
 
 /// If probes waited for the body, every one would be late.
@@ -753,7 +753,7 @@ async fn probe_over_the_concurrency_limit_is_not_a_target_failure() {
         }
     };
     assert_eq!(result, ProbeResult::Local("limit of 0 concurrent probes reached".into()));
-    assert_eq!(prober.table.dated_verdict(TargetId(0)).verdict, Verdict::Unknown);
+    assert_eq!(prober.table.record(TargetId(0)).status.verdict, Verdict::Unknown);
 }
 
 #[tokio::test]
@@ -816,6 +816,6 @@ async fn killed_or_stopped_nginx_is_down_within_the_bound() {
 
     nginx.kill();
     prober.assert_down_within_bound(&[0, 1, 2]).await;
-    let cause = prober.table.dated_verdict(TargetId(2)).cause.clone().unwrap();
+    let cause = prober.table.record(TargetId(2)).status.cause.clone().unwrap();
     assert_eq!(cause, FailureCause::refused("connect"));
 }

@@ -11,9 +11,8 @@ use steerdns_core::health::shared_details::{ClusterDetails, DetailsByCluster};
 
 use super::sim_server::SimServer;
 
-/// Gives each server the current votes and details of the others. `edit_details` gets a server's index and its
-/// details in wire form.
-pub fn exchange_votes(servers: &mut [SimServer], edit_details: impl Fn(usize, String) -> String) {
+/// Gives each server the current votes and details of the others.
+pub fn exchange_votes(servers: &mut [SimServer]) {
     let time = |server: &SimServer| CurrentTime {
         instant: server.now,
         unix_time: Duration::from_secs(1_800_000_000) + server.uptime(),
@@ -22,9 +21,7 @@ pub fn exchange_votes(servers: &mut [SimServer], edit_details: impl Fn(usize, St
         name: format!("ns{index}").into(),
         region: "".into(),
         cluster_votes: Arc::new(cluster_votes(&server.snapshot)),
-        cluster_details: Arc::new(cluster_details(&server.snapshot, time(server), |text| {
-            edit_details(index, text)
-        })),
+        cluster_details: Arc::new(cluster_details(&server.snapshot, time(server), |text| text)),
         failbacks: server.snapshot.failbacks.clone(),
     };
     let members: Vec<QuorumPeer> = servers.iter().enumerate().map(to_peer).collect();

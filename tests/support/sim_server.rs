@@ -147,10 +147,14 @@ impl SimServer {
     /// Returns a new server that starts from this one's saved health state, after being stopped for
     /// `downtime`.
     pub fn restart_after(&self, downtime: Duration) -> SimServer {
+        self.restart_with_verdicts(&self.publisher.health_table().to_stored(self.now + downtime))
+    }
+
+    pub fn restart_with_verdicts(&self, stored: &[StoredVerdict]) -> SimServer {
         SimServer::with_stored_state(
             Arc::clone(&self.latest_plan),
             self.publisher.memberships().clone(),
-            &self.publisher.health_table().to_stored(self.now + downtime),
+            stored,
         )
     }
 

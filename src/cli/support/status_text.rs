@@ -10,12 +10,13 @@ use serde_json::Value;
 use crate::cli::support::table::format_age;
 use steerdns_core::base::text::{format_count, format_time_span};
 use steerdns_core::base::time::humanize_rfc3339;
+use steerdns_core::health::verdict_source::VerdictSource;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
 use steerdns_core::observability::status::{
     ClusterStatus, InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus,
-    format_client_count,
+    describe_source, format_client_count,
 };
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 
@@ -102,13 +103,17 @@ fn describe_problems(target: &TargetStatus) -> String {
         target.drain.then(|| "draining at the node's request".into()),
         target.warning.clone(),
         target.certificate_notice().map(|notice| format!("certificate {notice}")),
-        target.follows_other_family.then(|| {
-            let family = if target.address.contains(':') { "IPv4" } else { "IPv6" };
-            format!("has no result of its own, and follows the node's {family} result")
-        }),
+        if target.follows_other_family { source_notice(target).map(String::from) } else { None },
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join("; ")
+}
+
+/// A vote that agrees with this nameserver's own result needs no mention.
+fn source_notice(target: &TargetStatus) -> Option<&'static str> {
+    let is_own_result =
+        target.decided_by == VerdictSource::Votes && target.local.verdict == target.health().verdict;
+    if is_own_result { None } else { describe_source(target.decided_by, &target.address) }
 }
 
 pub(crate) fn has_problem(target: &TargetStatus) -> bool {
@@ -140,7 +145,7 @@ pub(crate) fn rows_by_node<'v>(
         let counting_check = target.clients.map(|_| &target.check);
         let problem =
             (target.display_state().display_name(), cause, &target.warning, is_held_down, counting_check);
-        let notices = (target.rotation_notice(), target.certificate_notice(), target.follows_other_family);
+        let notices = (target.rotation_notice(), target.certificate_notice(), source_notice(target));
         let index = *row_indexes.entry((cluster, &target.node, problem, notices)).or_insert(rows.len());
         match rows.get_mut(index) {
             None => rows.push(row),
@@ -163,13 +168,17 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let is_dissenting =
         target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
-    let dissent = dissent.map(|cause| match target.follows_other_family {
-        true => cause.clone(),
-        false => format!("down from this nameserver, but up by the fleet's vote ({cause})"),
-    });
+    let source = match (dissent, target.decided_by) {
+        (Some(cause), VerdictSource::Votes) => {
+            Some(format!("down from this nameserver, but up by the fleet's vote ({cause})"))
+        }
+        // `problems` has the notice.
+        (cause, VerdictSource::OtherFamily) => cause.cloned(),
+        _ => source_notice(target).map(String::from),
+    };
     let load = target.load.map(format_load);
     let clients = target.clients.map(format_client_count);
-    let details: Vec<String> = [problems, dissent, load, clients].into_iter().flatten().collect();
+    let details: Vec<String> = [problems, source, load, clients].into_iter().flatten().collect();
     vec![
         node,
         address.clone(),

@@ -1,13 +1,14 @@
 //! Decides whose fault it is that a target's hostname does not resolve.
 //!
-//! A resolver returns the same error whether the target's nameservers or its own network have failed. Each failed
-//! lookup is therefore followed by a test query, which shows whether the resolver reaches the internet.
+//! A resolver returns the same error whether the target's nameservers or its own network have failed. Failed
+//! lookups are therefore followed by a test query, which shows whether the resolver reaches the internet.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long the test queries must agree.
 const ATTRIBUTION_DELAY: Duration = Duration::from_secs(10);
+const MAX_TEST_PAUSE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookupFault {
@@ -23,6 +24,7 @@ pub struct LookupFailure {
     /// What the test queries have shown, and since when.
     evidence: (LookupFault, Instant),
     fault: Option<LookupFault>,
+    tested_at: Instant,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +35,22 @@ pub struct LookupError {
 
 impl LookupFailure {
     pub fn new(error: LookupError, evidence: LookupFault, now: Instant) -> LookupFailure {
-        LookupFailure { error, evidence: (evidence, now), fault: None }
+        LookupFailure { error, evidence: (evidence, now), fault: None, tested_at: now }
+    }
+
+    /// Returns whether to send a test query now. Once the fault is known, failing tests become rare or stop, because
+    /// each new name makes a resolver without a network avoid the top-level domain's nameservers for longer.
+    pub fn start_test(&mut self, has_negative_answer: bool, now: Instant) -> bool {
+        let (evidence, since) = self.evidence;
+        let is_due = match (self.fault, evidence) {
+            (Some(LookupFault::Resolver), _) if !has_negative_answer => false,
+            (None, _) | (_, LookupFault::Target) => true,
+            _ => now >= self.tested_at + self.tested_at.saturating_duration_since(since).min(MAX_TEST_PAUSE),
+        };
+        if is_due {
+            self.tested_at = now;
+        }
+        is_due
     }
 
     pub fn record_test(&mut self, evidence: LookupFault, now: Instant) {
@@ -53,39 +70,5 @@ impl LookupFailure {
     /// Returns whether the last test query failed, so that the resolver cannot confirm an earlier finding.
     pub fn is_resolver_failing(&self) -> bool {
         self.evidence.0 == LookupFault::Resolver
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::LookupFault::{Resolver, Target};
-    use super::*;
-
-    /// Each phase has one test query a second.
-    fn attribute(phases: &[(LookupFault, u64)]) -> Option<LookupFault> {
-        let mut now = Instant::now();
-        let mut failure =
-            LookupFailure::new(LookupError { since: now, message: "".into() }, phases[0].0, now);
-        for (evidence, seconds) in phases {
-            for _ in 0..*seconds {
-                now += Duration::from_secs(1);
-                failure.record_test(*evidence, now);
-            }
-        }
-        failure.fault()
-    }
-
-    #[test]
-    fn target_is_blamed_only_after_ten_seconds_with_a_working_resolver() {
-        assert_eq!(attribute(&[(Target, 9)]), None);
-        assert_eq!(attribute(&[(Target, 10)]), Some(Target));
-        assert_eq!(attribute(&[(Target, 8), (Resolver, 1), (Target, 8)]), None);
-        assert_eq!(attribute(&[(Target, 8), (Resolver, 1), (Target, 11)]), Some(Target));
-    }
-
-    #[test]
-    fn later_test_queries_move_no_clients() {
-        assert_eq!(attribute(&[(Resolver, 60), (Target, 600)]), Some(Resolver));
-        assert_eq!(attribute(&[(Target, 60), (Resolver, 600)]), Some(Target));
     }
 }

@@ -197,11 +197,6 @@ impl HealthTable {
         is_drilled(&self.entry(id).status.tracker)
     }
 
-    /// Returns the status in the target's record.
-    pub fn dated_verdict(&self, id: TargetId) -> DatedVerdict {
-        self.entry(id).record.status.clone()
-    }
-
     /// `is_withdrawn` returns whether an operator has taken an address's node out of rotation.
     pub fn probe_list_entries<'b>(
         &'b self,
@@ -257,12 +252,6 @@ impl HealthTable {
         let entry = &mut self.entries[id.0 as usize];
         entry.first_success = FirstSuccess::Seen;
         entry.was_starting = false;
-    }
-
-    /// Treats every probed address as having been up, so that a simulated failure is not mistaken for a node
-    /// that is still booting.
-    pub(crate) fn assume_all_have_been_up(&mut self) {
-        self.entries.iter_mut().for_each(|entry| entry.first_success = FirstSuccess::Seen);
     }
 
     /// Returns the verdicts in the order of [`Cluster::members`](crate::topology::cluster::Cluster::members).

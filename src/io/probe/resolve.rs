@@ -147,13 +147,17 @@ impl TargetResolver {
         let started = Instant::now();
         let result = refresh_lookup(&resolver, &hostname, &state).await;
 
-        let is_negative =
-            lock_ignore_poison(&state).last.as_ref().is_some_and(|cached| cached.answer.is_err());
+        let is_negative = lock_ignore_poison(&state).has_negative_answer();
         if hostname.resolvers.is_empty() && (result.is_err() || is_negative) {
             self.discard_if_system_servers_changed();
         }
 
-        if let Err(error) = &result {
+        if let Err(error) = &result
+            && lock_ignore_poison(&state)
+                .failure
+                .as_mut()
+                .is_none_or(|failure| failure.start_test(is_negative, Instant::now()))
+        {
             let message = sanitize_line(&format!("cannot resolve `{}`: {error}", hostname.name));
             tokio::spawn(async move {
                 let evidence = test_resolver(&resolver, &hostname).await;
@@ -167,6 +171,10 @@ impl TargetResolver {
 impl LookupState {
     fn recent_lookup(&self) -> Option<&CachedLookup> {
         self.last.as_ref().filter(|cached| cached.resolved_at.elapsed() < MAX_STALE_AGE)
+    }
+
+    fn has_negative_answer(&self) -> bool {
+        self.recent_lookup().is_some_and(|cached| cached.answer.is_err())
     }
 
     /// Returns whether a probe can do without the next lookup.
@@ -183,8 +191,7 @@ impl LookupState {
     /// Returns the error if the name was found to be unusable, and this server's resolver has failed since.
     fn unconfirmed_error(&self) -> Option<&LookupError> {
         let failure = self.failure.as_ref()?;
-        let has_negative_answer = self.recent_lookup().is_some_and(|cached| cached.answer.is_err());
-        let was_unusable = has_negative_answer || self.target_error().is_some();
+        let was_unusable = self.has_negative_answer() || self.target_error().is_some();
         (was_unusable && failure.is_resolver_failing()).then_some(&failure.error)
     }
 

@@ -152,7 +152,7 @@ struct VerdictRow {
     held_until_unix_ms: Option<u64>,
     #[serde(default)]
     passes: bool,
-    /// How long the last successful probe took.
+    /// How long the last successful probe took. Absent if the status is not this nameserver's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     took_ms: Option<u64>,
     /// When the target's partial failure started.
@@ -161,6 +161,10 @@ struct VerdictRow {
     /// Whether the target has not been up since it was added.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     never_up: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    followed: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    failed_alone: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -184,6 +188,8 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
         took_ms: stored.last_latency.map(duration_to_millis),
         partly_since_unix_ms: stored.partial_failure_age.map(|age| unix_ms_before(now, age)),
         never_up: !stored.has_been_up,
+        followed: stored.is_followed,
+        failed_alone: stored.has_failed_alone,
     });
     let written_unix_ms = Some(unix_ms_before(now, Duration::ZERO));
     VerdictsFile { steerdns_state: FORMAT_VERSION, written_unix_ms, verdicts: rows.collect() }
@@ -221,6 +227,8 @@ fn parse_verdicts(
         last_latency: row.took_ms.map(Duration::from_millis),
         partial_failure_age: row.partly_since_unix_ms.map(|since| time_since(since, now)),
         has_been_up: !row.never_up,
+        is_followed: row.followed,
+        has_failed_alone: row.failed_alone,
     });
     Ok(stored.collect())
 }
@@ -254,6 +262,8 @@ mod tests {
             last_latency: Some(Duration::from_millis(34)),
             partial_failure_age: Some(Duration::from_secs(observed_secs + 9)),
             has_been_up: node == "sin-1",
+            is_followed: node == "sin-1",
+            has_failed_alone: node != "sin-1",
         }
     }
 

@@ -159,7 +159,7 @@ fn lost_route_is_reported_soon_unless_something_else_covers_the_nodes() {
                 }
                 sim.advance(Duration::from_secs(1));
             }
-            exchange_votes(&mut servers, |_, details| details);
+            exchange_votes(&mut servers);
 
             assert!(effective_verdicts(&servers[0]).iter().all(|verdict| *verdict == "up"));
             let mut conditions = active_conditions(&servers[0]);

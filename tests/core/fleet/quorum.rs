@@ -267,7 +267,7 @@ fn peers_that_lack_a_cluster_leave_no_gap_in_its_probes() {
 fn start_fleet(size: usize) -> Vec<SimServer> {
     let mut servers: Vec<SimServer> = (0..size).map(|_| start_server()).collect();
     servers.iter_mut().for_each(SimServer::bring_all_up);
-    (0..2).for_each(|_| exchange_votes(&mut servers, |_, details| details));
+    (0..2).for_each(|_| exchange_votes(&mut servers));
     servers
 }
 
@@ -298,7 +298,7 @@ fn own_probes_decide_once_the_votes_are_no_longer_renewed() {
 fn pause_of_the_process_does_not_expire_the_votes() {
     let mut servers = start_fleet(3);
     servers[1..].iter_mut().for_each(fail_first_node);
-    exchange_votes(&mut servers, |_, details| details);
+    exchange_votes(&mut servers);
     for secs in [1, 60, 1, 1] {
         servers[0].advance(Duration::from_secs(secs));
         assert_eq!(query_play(&servers[0]).0, ["192.0.2.12"]);
@@ -309,7 +309,7 @@ fn pause_of_the_process_does_not_expire_the_votes() {
 fn dead_node_that_only_peers_probed_stays_out_when_their_votes_expire() {
     let mut servers = start_fleet(5);
     servers.iter_mut().for_each(fail_first_node);
-    exchange_votes(&mut servers, |_, details| details);
+    exchange_votes(&mut servers);
     for sim in &mut servers {
         for _ in 0..10 {
             sim.advance(Duration::from_secs(1));

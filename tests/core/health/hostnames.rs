@@ -206,7 +206,7 @@ fn run_fleet(members: &mut [SimServer], views: &[CdnView], seconds: u64) -> Vec<
             member.record_success(&member.select_targets("sin", None)[0]);
             probe_cdn(member, *view);
         }
-        exchange_votes(members, |_, details| details);
+        exchange_votes(members);
         history.push(members.iter().map(has_cdn_in_rotation).collect());
     }
     history

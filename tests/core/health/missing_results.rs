@@ -6,6 +6,7 @@ use std::time::Duration;
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
+use steerdns_core::health::verdict_source::VerdictSource;
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_server::stats::ServerStats;
 
@@ -252,6 +253,86 @@ fn address_that_failed_alone_stays_down_across_a_restart_without_its_family() {
             keeps_singapore(&sim);
         }
     }
+}
+
+#[test]
+fn restart_without_ipv6_changes_no_answer_and_no_alert() {
+    let faults = &[("ipv6", Fault::NoRoute), ("sin-1", Fault::Timeout)];
+    let mut sim = start_with(CLUSTERS, "");
+    run(&mut sim, 70, faults);
+    let before = alerts(&sim);
+    assert!(before.contains(&AlertKind::CheckBlind));
+
+    for _ in 0..2 {
+        sim = sim.restart_after(Duration::from_secs(1));
+        run_checking(&mut sim, 70, faults, |sim| {
+            assert_eq!(answers(sim), ["12 13"; 2]);
+            assert!(alerts(sim).is_subset(&before), "{:?}", alerts(sim));
+        });
+        assert_eq!(alerts(&sim), before);
+    }
+}
+
+#[test]
+fn followed_status_in_an_old_state_file_is_no_sign_of_isolation() {
+    let without_ipv6 = &[("ipv6", Fault::NoRoute)];
+    let mut sim = start_with(CLUSTERS, "");
+    run(&mut sim, 20, without_ipv6);
+
+    let mut stored = sim.publisher().health_table().to_stored(sim.now);
+    assert_eq!(stored.iter().filter(|verdict| verdict.is_followed).count(), 5);
+    stored.iter_mut().for_each(|verdict| verdict.is_followed = false);
+    let mut sim = sim.restart_with_verdicts(&stored);
+    run(&mut sim, 60, without_ipv6);
+    assert!(!alerts(&sim).contains(&AlertKind::VantageInDoubt));
+    keeps_singapore(&sim);
+}
+
+#[test]
+fn restart_without_a_route_that_existed_is_isolation() {
+    for lost in ["ipv6", "all"] {
+        let mut sim = start_healthy("").restart_after(Duration::from_secs(1));
+        run_checking(&mut sim, 30, &[(lost, Fault::NoRoute)], keeps_singapore);
+        assert!(alerts(&sim).contains(&AlertKind::VantageInDoubt), "{lost}");
+    }
+}
+
+#[test]
+fn followed_address_returns_with_its_node_after_a_restart_during_hold_down() {
+    let without_ipv6 = ("ipv6", Fault::NoRoute);
+    let mut sim = start_with(CLUSTERS, "");
+    for _ in 0..2 {
+        run(&mut sim, 10, &[without_ipv6]);
+        run(&mut sim, 5, &[without_ipv6, ("sin-1", Fault::Timeout)]);
+    }
+    run(&mut sim, 12, &[without_ipv6]);
+    assert_eq!(answers(&sim), ["12 13"; 2]);
+
+    let mut sim = sim.restart_after(Duration::from_secs(1));
+    run_checking(&mut sim, 60, &[without_ipv6], |sim| assert_eq!(answers(sim)[0], answers(sim)[1]));
+    keeps_singapore(&sim);
+}
+
+#[test]
+fn status_says_whose_result_applies() {
+    let sources = |sim: &SimServer| {
+        let status = ServerStats::new(sim.now).build_status(&sim.snapshot, sim.now);
+        let targets = status.clusters.iter().flat_map(|cluster| &cluster.targets);
+        Vec::from_iter(targets.filter(|target| &*target.node == "sin-1").map(|target| target.decided_by))
+    };
+    let sim = start_healthy(CANARIES);
+    assert_eq!(sources(&sim), [VerdictSource::Probes; 2]);
+
+    let mut sim = sim.restart_after(Duration::from_secs(1));
+    assert_eq!(sources(&sim), [VerdictSource::Restored; 2]);
+
+    run(&mut sim, 5, &[]);
+    run(&mut sim, 10, &[("all", Fault::Timeout)]);
+    assert_eq!(sources(&sim), [VerdictSource::Frozen; 2]);
+
+    run(&mut sim, 60, &[]);
+    run(&mut sim, 10, &[("ipv6", Fault::NoRoute)]);
+    assert_eq!(sources(&sim), [VerdictSource::Probes, VerdictSource::OtherFamily]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod fail_open;
 mod family_down;
 mod hostnames;
 mod keyframes;
+mod lookup_failures;
 mod missing_results;
 mod partial_failure_sim;
 mod partly_failing;

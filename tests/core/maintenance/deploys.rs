@@ -110,7 +110,7 @@ impl Deployment {
 
     fn exchange_votes(&mut self) {
         if self.servers.len() > 1 {
-            exchange_votes(&mut self.servers, |_, details| details);
+            exchange_votes(&mut self.servers);
         }
     }
 

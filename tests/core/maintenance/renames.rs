@@ -97,7 +97,7 @@ fn apply(servers: &mut [SimServer], step: Step) {
         }
     }
     if servers.len() > 1 {
-        exchange_votes(servers, |_, text| text);
+        exchange_votes(servers);
     }
 }
 

@@ -104,6 +104,8 @@ fn healthy_verdict(number: usize, last_result_secs: u64) -> StoredVerdict {
         last_latency: Some(Duration::from_millis(last_result_secs)),
         partial_failure_age: None,
         has_been_up: true,
+        is_followed: false,
+        has_failed_alone: false,
     }
 }
 

@@ -79,13 +79,13 @@ impl ProbeScheduler {
         // Targets that this server has never reached, or not within `MAX_VERDICT_AGE`, count only if it
         // reaches no other target either.
         let reaches_any = self.targets.values().any(|scheduled| {
-            scheduled.local_error.is_none() && scheduled.timer.tracker().last_result_at().is_some()
+            scheduled.local_error.is_none() && scheduled.timer.tracker().reached_at().is_some()
         });
         let was_reached = |scheduled: &ScheduledTarget| {
             let tracker = scheduled.timer.tracker();
             !tracker.is_starting()
                 && tracker
-                    .last_result_at()
+                    .reached_at()
                     .is_some_and(|time| now.saturating_duration_since(time) < MAX_VERDICT_AGE)
         };
 

@@ -143,8 +143,9 @@ impl ResultCoverage {
         };
     }
 
-    pub(super) fn restore_lone_failure(&mut self, since: Instant) {
-        self.lone_failure = Some(LoneFailure::Since(since));
+    /// Unlike [`ResultCoverage::has_failed_alone`], includes a recent failure.
+    pub(super) fn has_lone_failure(&self) -> bool {
+        self.lone_failure.is_some()
     }
 
     /// Returns whether the target's last failure is its own, so that a recovery of its node does not end it.
@@ -152,7 +153,8 @@ impl ResultCoverage {
         self.lone_failure == Some(LoneFailure::Confirmed)
     }
 
-    pub(super) fn record_restored_failure(&mut self) {
+    pub(super) fn record_restored_failure(&mut self, alone_since: Option<Instant>) {
+        self.lone_failure = alone_since.map(LoneFailure::Since);
         self.has_been_probed = true;
     }
 

@@ -21,69 +21,76 @@ use crate::health::verdict_source::VerdictSource;
 /// How long after a failure the votes from before it may still count: they must arrive, or their member must time out.
 const OUTDATED_VOTE_PERIOD: Duration = Duration::from_secs(7);
 
-#[derive(Default)]
-pub(crate) struct ClusterDecision {
+/// The inputs and results of deciding one cluster's targets.
+pub(crate) struct ClusterDecision<'r> {
+    reports: &'r PeerReports<'r>,
+    now: Instant,
     pub verdict_changes: Vec<VerdictChange>,
     pub certificate_changes: Vec<(TargetId, CertificateChange)>,
     /// The times at which the same reports may lead to another decision.
     pub deadlines: Vec<Instant>,
 }
 
+type Tally = (VerdictSource, QuorumResult);
+
 struct Evidence {
     peers: PeerDetails,
     /// `None` if all abstain, or this nameserver is the only voter.
-    tally: Option<(VerdictSource, QuorumResult)>,
+    tally: Option<Tally>,
     /// Whether no nameserver can probe the target, and the last votes are no longer recent.
     needs_other_family: bool,
 }
 
 impl HealthTable {
     /// `targets` are all those of one cluster.
-    pub(crate) fn decide_cluster(
+    pub(crate) fn decide_cluster<'r>(
         &mut self,
         targets: Range<u32>,
-        reports: &PeerReports<'_>,
+        reports: &'r PeerReports<'r>,
         now: Instant,
-    ) -> ClusterDecision {
-        let mut decision = ClusterDecision::default();
+    ) -> ClusterDecision<'r> {
+        let mut decision = ClusterDecision {
+            reports,
+            now,
+            verdict_changes: Vec::new(),
+            certificate_changes: Vec::new(),
+            deadlines: Vec::new(),
+        };
         let mut followers = Vec::new();
         for (position, id) in targets.clone().map(TargetId).enumerate() {
-            let entry = &mut self.entries[id.0 as usize];
-            let evidence = entry.gather_evidence(reports, position, &mut decision.deadlines, now);
+            let evidence = self.entries[id.0 as usize].gather_evidence(position, &mut decision);
             if evidence.needs_other_family {
                 followers.push((id, evidence));
             } else {
-                self.decide_target(id, &evidence, &mut decision, now);
+                self.decide_target(id, &evidence, &mut decision);
             }
         }
 
         for (id, evidence) in followers {
-            self.decide_target(id, &evidence, &mut decision, now);
+            self.decide_target(id, &evidence, &mut decision);
         }
 
         targets.for_each(|id| self.update_lone_failure(TargetId(id), now));
         decision
     }
 
-    fn decide_target(
-        &mut self,
-        id: TargetId,
-        evidence: &Evidence,
-        decision: &mut ClusterDecision,
-        now: Instant,
-    ) {
+    fn decide_target(&mut self, id: TargetId, evidence: &Evidence, decision: &mut ClusterDecision<'_>) {
+        let now = decision.now;
         let followed = if evidence.needs_other_family { self.find_followed(id) } else { None };
         let entry = &mut self.entries[id.0 as usize];
         let previous = entry.adopted.take();
+        let relies_on_peers = entry.handoff.is_some() || !entry.status.tracker.can_probe();
 
         entry.adopted = match (&followed, evidence.tally, previous) {
-            (Some(other), ..) => Some(AdoptedVerdict::new(VerdictSource::OtherFamily, other.member)),
-            (_, Some((source, result)), _) => Some(entry.adopt(source, result, previous, now)),
-            _ if evidence.peers.is_starting && entry.handoff.is_some() => {
-                Some(entry.adopt(VerdictSource::PeersStarting, QuorumResult::DOWN, previous, now))
+            (Some(other), ..) => {
+                Some(AdoptedVerdict::new(VerdictSource::OtherFamily, other.member_verdict()))
+            }
+            (_, Some(tally), _) => Some(entry.adopt(tally, previous, now)),
+            _ if evidence.peers.is_starting && relies_on_peers => {
+                Some(entry.adopt((VerdictSource::PeersStarting, QuorumResult::DOWN), previous, now))
             }
             (.., Some(last)) if entry.coverage.is_vote_withdrawn() => {
-                Some(entry.adopt(VerdictSource::LastVotes, last.member.to_quorum_result(), previous, now))
+                Some(entry.adopt((VerdictSource::LastVotes, last.member.to_quorum_result()), previous, now))
             }
             _ => None,
         };
@@ -92,7 +99,7 @@ impl HealthTable {
             Some(other) => other.first_success,
             None => entry.next_first_success(now),
         };
-        entry.handoff = entry.handoff.map(|handoff| handoff.update(entry.adopted, previous, now));
+        entry.handoff = entry.handoff.map(|handoff| handoff.update(entry.adopted, previous.is_some(), now));
         decision.deadlines.extend(entry.deadlines().filter(|deadline| *deadline > now));
 
         let followed_record = followed.as_ref().map(|other| &other.record);
@@ -103,17 +110,12 @@ impl HealthTable {
 }
 
 impl HealthTableEntry {
-    fn gather_evidence(
-        &mut self,
-        reports: &PeerReports<'_>,
-        position: usize,
-        deadlines: &mut Vec<Instant>,
-        now: Instant,
-    ) -> Evidence {
-        let peers = reports.details(position);
+    fn gather_evidence(&mut self, position: usize, decision: &mut ClusterDecision<'_>) -> Evidence {
+        let now = decision.now;
+        let peers = decision.reports.details(position);
         self.first_success.expire_grace(now);
         self.coverage.withdraw_outdated_vote(&self.status.tracker, &self.self_report, &peers, now);
-        let tally = self.tally(reports, position, deadlines, now);
+        let tally = self.tally(position, decision);
 
         let min_failure_age = FAILURE_WINDOW + self.target.spec.check.interval;
         self.coverage.update_source(&self.status.tracker, &peers, &self.record.status, min_failure_age, now);
@@ -122,17 +124,12 @@ impl HealthTableEntry {
         }
 
         let grace_end = self.coverage.peer_vote_deadline().filter(|until| tally.is_some() && now < *until);
-        deadlines.extend(grace_end.or(self.coverage.peer_failure_deadline()));
+        decision.deadlines.extend(grace_end.or(self.coverage.peer_failure_deadline()));
         Evidence { peers, tally, needs_other_family: grace_end.is_none() }
     }
 
-    fn tally(
-        &self,
-        reports: &PeerReports<'_>,
-        position: usize,
-        deadlines: &mut Vec<Instant>,
-        now: Instant,
-    ) -> Option<(VerdictSource, QuorumResult)> {
+    fn tally(&self, position: usize, decision: &mut ClusterDecision<'_>) -> Option<Tally> {
+        let ClusterDecision { reports, now, .. } = *decision;
         if reports.votes(position).next().is_none() || is_drilled(&self.status.tracker) {
             return None;
         }
@@ -145,7 +142,7 @@ impl HealthTableEntry {
         if result.is_split
             && let Some(veto_end) = self.recovery_veto_deadline(passing_peers, now)
         {
-            deadlines.push(veto_end);
+            decision.deadlines.push(veto_end);
             result = QuorumResult::DOWN;
             source = VerdictSource::RecoveryVeto;
         }
@@ -174,14 +171,9 @@ impl HealthTableEntry {
         (now < until && self.member_verdict().without_hold_down == Verdict::Down).then_some(until)
     }
 
-    /// Converts the fleet's `result` for an entry that has no adopted verdict.
-    fn adopt(
-        &mut self,
-        source: VerdictSource,
-        result: QuorumResult,
-        previous: Option<AdoptedVerdict>,
-        now: Instant,
-    ) -> AdoptedVerdict {
+    /// Converts the fleet's result for an entry that has no adopted verdict.
+    fn adopt(&mut self, tally: Tally, previous: Option<AdoptedVerdict>, now: Instant) -> AdoptedVerdict {
+        let (source, result) = tally;
         let local = self.member_verdict();
         let before = previous.map(|previous| previous.member);
         if result.is_down && before.unwrap_or(local).is_passing() {
@@ -256,18 +248,13 @@ impl HealthTableEntry {
 }
 
 impl Handoff {
-    fn update(
-        self,
-        adopted: Option<AdoptedVerdict>,
-        previous: Option<AdoptedVerdict>,
-        now: Instant,
-    ) -> Handoff {
-        match (adopted, previous) {
+    fn update(self, adopted: Option<AdoptedVerdict>, had_adopted: bool, now: Instant) -> Handoff {
+        match (adopted, had_adopted) {
             (Some(adopted), _) => Handoff { verdict: adopted.member.verdict, ..self },
             // The nameservers that probed the target are gone. Their verdict applies until this one has its own.
-            (None, Some(_)) => Handoff { expires_at: now + HANDOFF_GRACE, ..self },
-            (None, None) if now >= self.expires_at => Handoff { verdict: Verdict::Unknown, ..self },
-            (None, None) => self,
+            (None, true) => Handoff { expires_at: now + HANDOFF_GRACE, ..self },
+            (None, false) if now >= self.expires_at => Handoff { verdict: Verdict::Unknown, ..self },
+            (None, false) => self,
         }
     }
 }

@@ -1,24 +1,14 @@
 //! Lets an address without a current result follow the result of the same node and check in the other address
 //! family. Otherwise a nameserver without IPv6 would keep a failed node in its AAAA answers.
 
-use std::collections::HashSet;
 use std::time::Instant;
 
-use super::{HealthTable, HealthTableEntry, MemberVerdict};
-use crate::health::first_success::FirstSuccess;
-use crate::health::record::HealthRecord;
+use super::{HealthTable, HealthTableEntry};
 use crate::health::target::TargetId;
 use crate::health::unprobeable::Connectivity;
 use crate::health::verdict::Verdict;
 use crate::health::verdict_source::VerdictSource;
 use crate::topology::cluster::IpFamily;
-
-/// The state of the node's address in the other family.
-pub(super) struct FollowedAddress {
-    pub(super) member: MemberVerdict,
-    pub(super) record: HealthRecord,
-    pub(super) first_success: FirstSuccess,
-}
 
 impl HealthTable {
     pub(crate) fn has_peer_result_in(&self, family: IpFamily) -> bool {
@@ -26,22 +16,18 @@ impl HealthTable {
     }
 
     /// Returns `None` if the other family says nothing about the address.
-    pub(super) fn find_followed(&mut self, id: TargetId) -> Option<FollowedAddress> {
+    pub(super) fn find_followed(&mut self, id: TargetId) -> Option<HealthTableEntry> {
         let known = self.other_family_entries(id).filter(|other| !other.coverage.has_no_prober());
         let other = known.max_by_key(|other| other.member_verdict().verdict != Verdict::Down)?;
-        let member = other.member_verdict();
         if self.entry(id).may_follow(other) {
-            return Some(FollowedAddress {
-                member,
-                record: other.record.clone(),
-                first_success: other.first_success,
-            });
+            return Some(other.clone());
         }
 
         // An address that left with its node returns with the node's slow start.
+        let recovered_at = other.member_verdict().recovered_at;
         let entry = &mut self.entries[id.0 as usize];
         if entry.source() == VerdictSource::OtherFamily && entry.record.status.verdict == Verdict::Down {
-            entry.released_at = entry.released_at.max(member.recovered_at);
+            entry.released_at = entry.released_at.max(recovered_at);
         }
         None
     }
@@ -51,25 +37,6 @@ impl HealthTable {
         let is_other_family_up = is_down
             && self.other_family_entries(id).any(|other| other.member_verdict().verdict != Verdict::Down);
         self.entries[id.0 as usize].coverage.update_lone_failure(is_down, is_other_family_up, now);
-    }
-
-    /// If a whole family was down, the cause may be this nameserver's network.
-    pub(super) fn restore_lone_failures(&mut self) {
-        let passing = self.entries.iter().filter(|entry| entry.status.tracker.is_passing());
-        let working_families: HashSet<IpFamily> = passing.map(|entry| entry.target.family()).collect();
-
-        for index in 0..self.entries.len() {
-            let entry = &self.entries[index];
-            if entry.failure_restored_at.is_none() || !working_families.contains(&entry.target.family()) {
-                continue;
-            }
-
-            let down_since = entry.status.tracker.stable_since();
-            let id = TargetId(index as u32);
-            if self.other_family_entries(id).any(|other| other.member_verdict().is_passing()) {
-                self.entries[index].coverage.restore_lone_failure(down_since);
-            }
-        }
     }
 
     /// Skips the addresses whose status is unknown. A pool has at most 128 addresses.

@@ -31,8 +31,9 @@ struct PeerReport<'q> {
 #[derive(Default)]
 pub(super) struct PeerDetails {
     pub(super) records: Vec<HealthRecord>,
+    /// Whether a peer can probe the target, and has never seen it up.
     pub(super) is_starting: bool,
-    /// Whether a peer votes on the target and can still probe it.
+    /// Whether a peer can probe the target, and votes on it or has it as starting.
     pub(super) has_result: bool,
     /// Whether such a peer has the target as down because its hostname does not resolve.
     pub(super) has_failed_lookup: bool,
@@ -71,14 +72,15 @@ impl<'q> PeerReports<'q> {
             let shared = peer.details.and_then(|details| details.get(self.target_hashes[position]));
             let has_vote =
                 peer.votes.as_ref().is_some_and(|votes| votes[position].status != VoteStatus::Abstain);
-            if has_vote && shared.is_none_or(|shared| !shared.is_unprobeable) {
+            let is_starting = shared.is_some_and(|shared| shared.is_starting);
+            if (has_vote || is_starting) && shared.is_none_or(|shared| !shared.is_unprobeable) {
+                details.is_starting |= is_starting;
                 details.has_result = true;
                 details.has_failed_lookup |= shared.is_some_and(SharedDetails::has_failed_lookup);
             }
 
             if let (Some(shared), Some(time)) = (shared, self.built_at) {
                 details.records.push(shared.to_record(time));
-                details.is_starting |= shared.is_starting;
             }
         }
         details

@@ -1,19 +1,25 @@
 //! Converts the table to and from the verdicts in the state file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use super::{HealthTable, HealthTableEntry};
+use super::{AdoptedVerdict, HealthTable, HealthTableEntry};
 use crate::health::first_success::{FirstSuccess, UpHistory};
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target_status::{StoredVerdict, TargetVerdict};
 use crate::health::verdict::{DatedVerdict, Verdict};
+use crate::health::verdict_source::VerdictSource;
+use crate::topology::cluster::IpFamily;
 
 impl HealthTable {
     /// Returns the verdicts of all addresses that were ever probed or up.
     pub fn to_stored(&self, now: Instant) -> Vec<StoredVerdict> {
-        self.entries.iter().filter_map(|entry| entry.to_stored(now)).collect()
+        // If a whole family is down, the cause may be this nameserver's network.
+        let passing = self.entries.iter().filter(|entry| entry.member_verdict().is_passing());
+        let working_families: HashSet<IpFamily> = passing.map(|entry| entry.target.family()).collect();
+
+        self.entries.iter().filter_map(|entry| entry.to_stored(&working_families, now)).collect()
     }
 
     /// Restores the verdicts of the targets whose health is still unknown. A stored entry must match the target's
@@ -40,28 +46,39 @@ impl HealthTable {
                 entry.restore(old, now);
             }
         }
-
-        self.restore_lone_failures();
     }
 }
 
 impl HealthTableEntry {
-    fn to_stored(&self, now: Instant) -> Option<StoredVerdict> {
+    fn to_stored(&self, working_families: &HashSet<IpFamily>, now: Instant) -> Option<StoredVerdict> {
         let spec = &self.target.spec;
         let has_been_up = self.first_success.has_been_up();
+        let has_failed_alone =
+            self.coverage.has_lone_failure() && working_families.contains(&self.target.family());
+        let is_followed = self.source() == VerdictSource::OtherFamily;
 
         // An adopted status that differs from this server's own applies after a restart, until there is a new one.
-        let differs = self.adopted.is_some_and(|adopted| {
-            self.handoff.is_some() || adopted.member.is_passing() != self.status.tracker.is_passing()
+        let is_adopted = self.adopted.is_some_and(|AdoptedVerdict { member, .. }| {
+            if !is_followed {
+                return self.handoff.is_some() || member.is_passing() != self.status.tracker.is_passing();
+            }
+            let differs = member.verdict.up_or_down() != self.own_verdict().up_or_down();
+            self.status.tracker.verdict() == Verdict::Unknown || differs && !has_failed_alone
         });
-        let stored = if differs {
+        let stored = if is_adopted {
             let DatedVerdict { verdict, since, cause } = self.record.status.clone();
             let tracker = VerdictTracker::from_verdict(verdict, since, cause).into_unconfirmed(now, None);
             TargetVerdict::from_tracker(tracker).to_stored(spec, has_been_up, now)
         } else {
             self.status.to_stored(spec, has_been_up, now)
         };
-        stored.or_else(|| has_been_up.then(|| StoredVerdict::without_result(spec)))
+
+        match stored {
+            Some(stored) => {
+                Some(StoredVerdict { is_followed: is_adopted && is_followed, has_failed_alone, ..stored })
+            }
+            None => has_been_up.then(|| StoredVerdict::without_result(spec)),
+        }
     }
 
     fn restore(&mut self, stored: &StoredVerdict, now: Instant) {
@@ -70,9 +87,10 @@ impl HealthTableEntry {
             return;
         }
 
-        if !status.tracker.is_passing() {
+        if status.tracker.raw_verdict().verdict == Verdict::Down {
             self.failure_restored_at = Some(now);
-            self.coverage.record_restored_failure();
+            self.coverage
+                .record_restored_failure(stored.has_failed_alone.then(|| status.tracker.stable_since()));
         }
         self.set_status(status, None);
         self.use_local_status();

@@ -97,7 +97,7 @@ fn address_keeps_its_effective_verdict_when_its_check_changes() {
     let stun = make_check("edge", CheckKind::Stun);
     let table = old.rebuild_for_targets(vec![make_target("sin-1", "192.0.2.0", 0, &stun)], now);
     assert_eq!(
-        (table.dated_verdict(TargetId(0)).verdict, verdict_names(&table)),
+        (table.record(TargetId(0)).status.verdict, verdict_names(&table)),
         (Verdict::Unknown, vec!["up"])
     );
 }
@@ -156,8 +156,8 @@ fn verdicts_are_restored_with_age_and_cause_even_after_renaming() {
         new.restore_verdicts(&stored, restart);
         let up =
             DatedVerdict { verdict: Verdict::Up, since: restart - Duration::from_secs(100), cause: None };
-        assert_eq!(new.dated_verdict(TargetId(0)), up);
-        assert_eq!(new.dated_verdict(TargetId(1)).cause.as_ref().unwrap().to_string(), "connect: refused");
+        assert_eq!(new.record(TargetId(0)).status, up);
+        assert_eq!(new.record(TargetId(1)).status.cause.as_ref().unwrap().to_string(), "connect: refused");
         assert_eq!(verdict_names(&new), ["up", "down", "unknown", "unknown"]);
     }
     for (age, expected) in [(690, "up"), (691, "unknown")] {

@@ -14,6 +14,7 @@ use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
 use crate::health::quorum::{ClusterVotes, Quorum, digest_requests, fingerprint_targets, hash_each_target};
+use crate::health::verdict_source::VerdictSource;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
 use crate::steering::rank::{ClientRanking, RankedCluster};
@@ -152,6 +153,7 @@ pub struct ExplainedNode {
     pub pinned: String,
     #[serde(skip)]
     pub override_kind: Option<OverrideKind>,
+    pub decided_by: VerdictSource,
     /// In a fleet, the vote of each nameserver that probes the address, by nameserver name.
     pub votes: BTreeMap<Arc<str>, &'static str>,
 }
@@ -406,6 +408,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             override_kind: active_override.map(|effective| effective.kind),
             drains: state.health.self_report.drain,
             is_starting: state.is_starting,
+            decided_by: state.source,
             votes: votes.get(index).cloned().unwrap_or_default(),
             held_down_s: state
                 .health

@@ -12,6 +12,7 @@ use crate::authority::impact::displaced::bypass::ClusterBypass;
 use crate::health::certificate::describe_expiry;
 use crate::health::quality::PathQuality;
 use crate::health::record::HealthSummary;
+use crate::health::verdict_source::VerdictSource;
 use crate::observability::alert::display_state::DisplayState;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
@@ -136,6 +137,7 @@ pub struct TargetStatus {
     /// family. Present only if `true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_other_family: bool,
+    pub decided_by: VerdictSource,
     /// The utilization that the check has read, or the pushed one if that is the node's highest.
     pub load: Option<f64>,
     /// How many clients are connected to the node, if the check reads that.
@@ -150,6 +152,29 @@ pub struct TargetStatus {
     /// Whether some clients get the address because they have no better one. Present only in `/nodes`, if `true`.
     #[serde(rename = "last_resort", skip_serializing_if = "std::ops::Not::not")]
     pub is_last_resort: bool,
+}
+
+/// Returns a phrase for operators, unless this nameserver's own probes decide.
+pub fn describe_source(source: VerdictSource, address: &str) -> Option<&'static str> {
+    Some(match source {
+        VerdictSource::Probes => return None,
+        VerdictSource::OtherFamily if address.contains(':') => {
+            "has no result of its own, and follows the node's IPv4 result"
+        }
+        VerdictSource::OtherFamily => "has no result of its own, and follows the node's IPv6 result",
+        VerdictSource::RecoveryVeto => "kept down by one vote, because the others may be outdated",
+        VerdictSource::Votes => "decided by the fleet's vote",
+        VerdictSource::PeersStarting => "decided by the nameservers that can probe it",
+        VerdictSource::LastVotes => "decided by the fleet's last vote",
+        VerdictSource::Handoff => "keeps its last status while its probes move between nameservers",
+        VerdictSource::Frozen => "keeps its last status while this nameserver is isolated",
+        VerdictSource::FamilyLost => "counts as up while this nameserver lacks its address family",
+        VerdictSource::EarlierCheck => "keeps the status of its earlier health check",
+        VerdictSource::StoppedStream => {
+            "counts as down until its first result, because the stream has stopped"
+        }
+        VerdictSource::Restored => "keeps its status from before the restart",
+    })
 }
 
 impl TargetStatus {

@@ -1,5 +1,6 @@
 //! Runs fleets whose members lose results: routes disappear, scripts fail, and providers drop an address family.
-//! Meanwhile nodes fail, their agents request drains, and a cluster registers other names.
+//! Meanwhile nodes fail, their agents request drains, a cluster registers other names, an inventory adds
+//! a node, and members without IPv6 restart.
 //!
 //! The members stay connected, so that nothing else excuses a wrong answer.
 
@@ -21,6 +22,7 @@ use steerdns_core::health::unprobeable::{LOCAL_ERROR_GRACE, VOTE_GRACE};
 use steerdns_core::health::verdict::{FailureCause, ProbeResult, Verdict};
 use steerdns_core::observability::alert::condition::AlertKind;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
+use steerdns_core::topology::node_list::InventoryEntry;
 
 use super::config::ConfigVersion;
 use super::process::{Disk, Process};
@@ -53,6 +55,7 @@ check.edge = { kind = "agent", port = 9777, interval = "1s", timeout = "1s", fal
 policy.near.rule = [
     { from.prefix = ["18.1.0.0/16"], prefer = ["sin"] },
     { from.prefix = ["18.2.0.0/16"], prefer = ["fra"] },
+    { from.prefix = ["18.4.0.0/16"], prefer = ["ams"] },
 ]
 [cluster.sin]
 place = [1.35, 103.82]
@@ -66,6 +69,10 @@ node = { fra-1 = ["192.0.2.21", "2001:db8::21"], fra-2 = ["192.0.2.22"] }
 place = [51.51, -0.13]
 ramp = "0s"
 node = { lon-1 = ["192.0.2.31", "2001:db8::31"], lon-2 = ["192.0.2.32", "2001:db8::32"] }
+[cluster.ams]
+place = [52.37, 4.9]
+ramp = "0s"
+inventory = { file = "ams.json", max = 10, networks = ["192.0.2.40/29", "2001:db8::40/124"] }
 "#;
 const DYNAMIC_TOML: &str = r#"
 [dynamic]
@@ -84,6 +91,8 @@ const ADDRESSES: [&str; 8] = [
     "192.0.2.22",
     "192.0.2.19",
 ];
+/// The node that the inventory may add.
+const NEW_NODE: [&str; 2] = ["192.0.2.41", "2001:db8::41"];
 
 static CONFIG: LazyLock<Arc<ConfigVersion>> = LazyLock::new(|| load_config(CANARIES));
 
@@ -148,6 +157,10 @@ struct ProbeFaultSimulation {
     start: Instant,
     second: u64,
     faults: Vec<Fault>,
+    has_regions: bool,
+    listed: Vec<InventoryEntry>,
+    /// The members whose only fault so far is that they have never had IPv6. Bit n is member n.
+    only_without_ipv6: u8,
     /// The member that has brief errors, their result, and their last second.
     brief_errors: Option<(usize, ProbeResult, u64)>,
     /// The updates that the other members get in the next step.
@@ -161,6 +174,12 @@ struct ProbeFaultSimulation {
 
 fn host_number(address: IpAddr) -> u8 {
     address.to_string().rsplit(['.', ':']).next().unwrap().parse().unwrap()
+}
+
+impl Fault {
+    fn is_missing_ipv6(&self) -> bool {
+        self.kind == FaultKind::NoRoute && self.scope == Scope::Ipv6
+    }
 }
 
 impl Scope {
@@ -214,6 +233,12 @@ impl ProbeFaultSimulation {
             start: Instant::now() + Duration::from_secs(86_400),
             second: 0,
             trace: vec![format!("{size} members start with {faults:?}")],
+            has_regions: seed % 4 == 3,
+            listed: Vec::new(),
+            only_without_ipv6: faults
+                .iter()
+                .filter(|fault| fault.is_missing_ipv6())
+                .fold(0, |all, fault| all | fault.members),
             faults,
             brief_errors: None,
             updates: Vec::new(),
@@ -221,18 +246,52 @@ impl ProbeFaultSimulation {
             outcomes: BTreeMap::new(),
         };
 
-        let time = simulation.time();
-        let has_regions = seed % 4 == 3;
         for index in 0..size {
-            let name = format!("ns{index}").into();
-            let mut process = Process::start(&name, &Disk::default(), config, 1, index as u64 + 1, time);
-            process.join(if has_regions && index >= 2 { "west" } else { "east" }, time);
+            let process = simulation.start_member(index, &Disk::default(), config);
             simulation.members.push(process);
         }
 
         simulation.register(0, "sin", "app", 19);
         simulation.register(0, "lon", "app", 39);
         simulation
+    }
+
+    fn start_member(&self, index: usize, disk: &Disk, config: &Arc<ConfigVersion>) -> Process {
+        let time = self.time();
+        let name = format!("ns{index}").into();
+        let mut process = Process::start(&name, disk, config, 1, 10 * self.second + index as u64 + 1, time);
+        process.apply_list(Some(&self.listed), time.instant);
+        process.join(if self.has_regions && index >= 2 { "west" } else { "east" }, time);
+        process
+    }
+
+    /// The invariants allow the same time after this as after a fault.
+    fn restart(&mut self, member: usize) {
+        self.log(format!("ns{member} restarts"));
+        self.deliver_updates();
+        let now = self.time().instant;
+        self.members[member].suspend(now);
+
+        let Process { files, config, .. } = &self.members[member];
+        self.members[member] = self.start_member(member, files, config);
+        self.outcomes.clear();
+    }
+
+    fn list_new_node(&mut self) {
+        self.log("the inventory lists a node".into());
+        let entry = |ip: &str| InventoryEntry {
+            name: Some("ams-1".into()),
+            ..InventoryEntry::new(ip.parse().unwrap(), None)
+        };
+        self.listed = NEW_NODE.map(entry).into();
+
+        let now = self.time().instant;
+        self.members.iter_mut().for_each(|process| process.apply_list(Some(&self.listed), now));
+    }
+
+    fn addresses(&self) -> Vec<IpAddr> {
+        let configured = ADDRESSES.iter().map(|address| address.parse().unwrap());
+        configured.chain(self.listed.iter().map(|entry| entry.ip)).collect()
     }
 
     fn run_randomly(&mut self) -> InvariantResult {
@@ -250,12 +309,29 @@ impl ProbeFaultSimulation {
     }
 
     fn change_faults(&mut self) {
+        let member = self.rng.next_below(self.members.len());
+        if self.only_without_ipv6 >> member & 1 == 1 && self.rng.next_bool(40) {
+            return self.restart(member);
+        }
+
+        if self.listed.is_empty() && self.rng.next_bool(20) {
+            let failing = [Scope::Node(41), Scope::Address(NEW_NODE[1].parse().unwrap())];
+            if let Some(scope) = failing.get(self.rng.next_below(3)) {
+                self.add_fault(fault(FaultKind::NodeFails, *scope, u8::MAX));
+            }
+            return self.list_new_node();
+        }
+
         if !self.faults.is_empty() && self.rng.next_bool(30) {
             let ended = self.faults.remove(self.rng.next_below(self.faults.len()));
+            if ended.is_missing_ipv6() {
+                self.only_without_ipv6 &= !ended.members;
+            }
             return self.log(format!("{ended:?} ends"));
         }
 
-        let address: IpAddr = self.rng.choose(&ADDRESSES).parse().unwrap();
+        let addresses = self.addresses();
+        let address = addresses[self.rng.next_below(addresses.len())];
         let host = host_number(address);
         let part =
             [Scope::Address(address), Scope::Node(host), Scope::Site(host / 10)][self.rng.next_below(3)];
@@ -278,6 +354,9 @@ impl ProbeFaultSimulation {
 
     fn add_fault(&mut self, fault: Fault) {
         self.log(format!("{fault:?} starts"));
+        if !matches!(fault.kind, FaultKind::NodeFails | FaultKind::AgentDrains | FaultKind::BadPath) {
+            self.only_without_ipv6 &= !fault.members;
+        }
         self.faults.push(fault);
     }
 
@@ -374,7 +453,14 @@ impl ProbeFaultSimulation {
     }
 
     fn check(&mut self) -> InvariantResult {
-        for address in ADDRESSES.map(|address| address.parse().unwrap()) {
+        for (index, process) in self.members.iter().enumerate() {
+            if self.only_without_ipv6 >> index & 1 == 1 && process.snapshot.isolated_since.is_some() {
+                return Invariant::NoFalseIsolation
+                    .violated(format!("ns{index} only lacks IPv6, but is isolated"));
+            }
+        }
+
+        for address in self.addresses() {
             let outcomes: Vec<Outcome> =
                 (0..self.members.len()).map(|index| self.observe(index, address)).collect();
             let (last, since) = self.outcomes.entry(address).or_default();
@@ -610,6 +696,53 @@ fn members_with_ipv6_cover_those_without() {
         simulation.add_fault(fault(FaultKind::NodeFails, Scope::Address(address.parse().unwrap()), u8::MAX));
         simulation.run_for(6).unwrap();
         assert_eq!(count_answering(&simulation, address), 0);
+    }
+}
+
+#[test]
+fn member_without_ipv6_restarts_without_an_alert() {
+    let mut simulation = start_fleet(3, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b001)]);
+    simulation.restart(0);
+    simulation.run_for(REPORT_SECS + 5).unwrap();
+    assert!(!simulation.reports_missing_results(0));
+}
+
+#[test]
+fn peer_that_can_probe_a_new_address_decides() {
+    for lack in [FaultKind::NoRoute, FaultKind::DroppedUpstream] {
+        let mut simulation = start_fleet(3, vec![fault(lack, Scope::Ipv6, 0b001)]);
+        simulation.add_fault(fault(
+            FaultKind::NodeFails,
+            Scope::Address(NEW_NODE[1].parse().unwrap()),
+            u8::MAX,
+        ));
+        simulation.list_new_node();
+        simulation.run_for(REPORT_SECS + 5).unwrap();
+        assert_eq!(NEW_NODE.map(|address| count_answering(&simulation, address)), [3, 0]);
+        assert_eq!(simulation.reports_missing_results(0), lack == FaultKind::DroppedUpstream);
+
+        simulation.faults.pop();
+        simulation.run_for(6).unwrap();
+        assert_eq!(count_answering(&simulation, NEW_NODE[1]), 3);
+    }
+}
+
+#[test]
+fn new_address_starts_with_its_node_if_no_member_has_ipv6() {
+    for config in [CONFIG.clone(), load_config("")] {
+        for lack in [FaultKind::NoRoute, FaultKind::DroppedUpstream] {
+            let mut simulation =
+                ProbeFaultSimulation::new(&config, 0, 3, vec![fault(lack, Scope::Ipv6, u8::MAX)]);
+            simulation.run_for(15).unwrap();
+            simulation.add_fault(fault(FaultKind::NodeFails, Scope::Node(41), u8::MAX));
+            simulation.list_new_node();
+            simulation.run_for(10).unwrap();
+            assert_eq!(count_answering(&simulation, NEW_NODE[1]), 0, "{lack:?}");
+
+            simulation.faults.pop();
+            simulation.run_for(6).unwrap();
+            assert_eq!(count_answering(&simulation, NEW_NODE[1]), 3, "{lack:?}");
+        }
     }
 }
 
