@@ -1,5 +1,6 @@
 //! The command-line interface: the commands, grouped into modules by purpose, and shared helpers.
-#![deny(clippy::print_stdout)] // `println!` panics on a closed pipe. Use `print_stdout` instead.
+// `println!` and `eprintln!` panic on a closed pipe. Use `print_stdout` and `print_stderr` instead.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub(crate) mod analyze;
 pub(crate) mod control;
@@ -256,6 +257,15 @@ fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
     }
 }
 
+/// Drops `text` if standard error cannot be written, so that the command still does its work.
+fn print_stderr(text: impl std::fmt::Display) {
+    let _ = write!(io::stderr(), "{text}");
+}
+
+fn print_stderr_line(text: impl std::fmt::Display) {
+    print_stderr(format_args!("{text}\n"));
+}
+
 /// Runs a future to completion on a new single-threaded runtime. Fails if the runtime cannot be created.
 fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -265,7 +275,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
 /// Prints an error message to standard error, without the credentials of any URL in it, and returns the
 /// failure exit status.
 fn report_failure(message: impl std::fmt::Display) -> ExitCode {
-    eprintln!("steerdns: {}", redact_url_credentials(message.to_string().trim_end()));
+    print_stderr_line(format_args!("steerdns: {}", redact_url_credentials(message.to_string().trim_end())));
     ExitCode::FAILURE
 }
 

@@ -407,6 +407,10 @@ fn scheduled_override_is_replicated_and_can_be_cleared_on_any_nameserver() {
     fleet.wait_until_converged();
     assert_eq!(list_overrides(&fleet.servers[1]), both, "after a restart");
     let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
+    assert!(output.contains("sin: kept the `drain` override"), "{output}");
+    assert_eq!(list_overrides(&fleet.servers[0]), both[1..]);
+
+    let output = fleet.servers[1].cli_stdout(&["clear", "sin"]);
     assert!(
         output.contains("sin: canceled the `drain` override")
             && output.ends_with("both nameservers in the fleet\n"),

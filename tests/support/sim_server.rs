@@ -160,7 +160,18 @@ impl SimServer {
 
     /// Restores the overrides that `earlier` has saved, as a start does.
     pub fn restore_overrides_from(&mut self, earlier: &SimServer) {
-        self.publisher.restore_overrides(earlier.publisher.overrides().to_stored(earlier.now), self.now);
+        self.publisher.restore_overrides(
+            earlier.publisher.overrides().to_stored(earlier.now),
+            None,
+            self.now,
+        );
+        self.publish();
+    }
+
+    /// Like [`SimServer::restore_overrides_from`], for a start that also finds the configuration of `earlier`.
+    pub fn continue_from(&mut self, earlier: &SimServer) {
+        let saved = earlier.publisher.overrides().to_stored(earlier.now);
+        self.publisher.restore_overrides(saved, Some(Plan::clone(&earlier.latest_plan)), self.now);
         self.publish();
     }
 

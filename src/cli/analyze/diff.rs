@@ -19,7 +19,7 @@ use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::ImpactFormat;
-use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};
 use steerdns_config::server::{RemovalPolicy, ServerConfig};
@@ -38,6 +38,7 @@ use steerdns_core::health::check::leaf_checks;
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::expectation::spec::Expectation;
+use steerdns_core::steering::path_trouble::remove_trouble;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::disk::local_file_system;
@@ -183,7 +184,7 @@ impl DiffArgs {
 
         let reasons = self.threshold_violations(&change);
         for reason in &reasons {
-            eprintln!("steerdns: {reason}");
+            print_stderr_line(format_args!("steerdns: {reason}"));
         }
         Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -386,9 +387,7 @@ impl DiffArgs {
             masked_names.set(std::mem::take(&mut validated.masked_names));
             // A change outlasts the temporary trouble in an RTT table, so that must not affect its review.
             if !self.live {
-                for row in validated.parts.policies.iter_mut().flat_map(|policy| &mut policy.rtt_rows) {
-                    row.trouble = None;
-                }
+                validated.parts.policies.iter_mut().for_each(|policy| remove_trouble(&mut policy.rtt_rows));
             }
             let all = validated.parts.zones.iter();
             zones.set(all.map(|zone| (zone.origin.clone(), zone.records.clone())).collect());
@@ -454,7 +453,7 @@ fn print_note(note: &str, format: ImpactFormat) {
     match format {
         ImpactFormat::Text => _ = print_stdout(format!("\nnote: {note}\n")),
         ImpactFormat::Markdown => _ = print_stdout(format!("\n**Note:** {}\n", escape_sentence(note))),
-        ImpactFormat::Json => eprintln!("steerdns: {note}"),
+        ImpactFormat::Json => print_stderr_line(format_args!("steerdns: {note}")),
     }
 }
 

@@ -9,7 +9,7 @@ use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline};
 use super::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::output::OutputFormat;
-use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::publisher::simulate_balance::is_load_known;
@@ -98,13 +98,11 @@ impl ExplainArgs {
                          configuration, assuming that all nodes are up"
                     ));
                 }
-                Err(ControlError::Unreachable(message)) => {
-                    eprintln!(
-                        "steerdns: {message}\n\
+                Err(ControlError::Unreachable(message)) => print_stderr_line(format_args!(
+                    "steerdns: {message}\n\
                          steerdns: computing the answer from the configuration, assuming that all nodes \
                          are up"
-                    )
-                }
+                )),
             }
         }
 
@@ -131,21 +129,21 @@ impl ExplainArgs {
                 simulation
             }
             Some(Err(message)) => {
-                eprintln!(
+                print_stderr_line(format_args!(
                     "steerdns: {message}\n\
                      steerdns: WARNING: this prediction ignores current health and overrides, and assumes that \
                      all other nodes are up"
-                );
+                ));
                 SimulationBaseline::new(&plan, &[])
             }
             None => SimulationBaseline::new(&plan, &[]),
         };
         if !down.is_empty() && is_load_known(&plan) {
             let peak_percent = DEFAULT_PEAK_UTILIZATION * 100.0;
-            eprintln!(
+            print_stderr_line(format_args!(
                 "steerdns: simulating load balancing, assuming that each cluster with clients is at \
                  {peak_percent:.0}% of its capacity before the failure"
-            );
+            ));
         }
 
         let locations = locations.unwrap_or_else(LocationTable::new_empty);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::cli::print_stdout;
 use crate::cli::support::output::ImpactFormat;
+use crate::cli::{print_stderr_line, print_stdout};
 use steerdns_core::authority::publisher::live_state::OmittedState;
 use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
@@ -116,7 +116,7 @@ impl LiveNotes {
     }
 
     pub(super) fn print_to_stderr(&self) {
-        self.to_lines().iter().for_each(|line| eprintln!("steerdns: {line}"));
+        self.to_lines().iter().for_each(|line| print_stderr_line(format_args!("steerdns: {line}")));
     }
 }
 

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::cli::print_stderr_line;
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::base::text::{format_count, format_list};
@@ -75,7 +76,7 @@ impl StoredNodes {
 
     pub(crate) fn print_notes(&self, plan: &Plan) {
         for line in self.describe(plan) {
-            eprintln!("steerdns: {line}");
+            print_stderr_line(format_args!("steerdns: {line}"));
         }
     }
 }

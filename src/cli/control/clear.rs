@@ -34,7 +34,7 @@ pub(crate) struct ClearOverrideArgs {
     /// Clear only an override that was set with --local
     #[arg(long = "local", visible_alias = "here")]
     here: bool,
-    /// Keep the overrides that are scheduled to start later
+    /// Keep the overrides that are scheduled to start later, even if there is no other to clear
     #[arg(long, conflicts_with = "here")]
     keep_scheduled: bool,
     /// Wait until the nodes have passed a new probe, and are in rotation on every connected nameserver
@@ -66,7 +66,7 @@ impl ClearOverrideArgs {
     fn request_clear(&self, target: &str) -> Result<String, ControlError> {
         let who = self.change.operator_name();
         let why = self.why.clone();
-        if self.keep_scheduled {
+        if self.keep_scheduled || self.wait {
             // Earlier releases reject the key in a body, but would ignore it in a query and cancel the schedule.
             let request = serde_json::json!({ "target": target, "verdict": "clear", "keep_scheduled": true, "who": who, "why": why });
             return self.change.post("/overrides", &request);

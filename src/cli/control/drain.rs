@@ -132,15 +132,14 @@ impl DrainArgs {
     }
 }
 
-/// Fetches the overrides that force `verdict` on exactly `resolved`, a selector spelled as the server lists
-/// it.
+/// Fetches the overrides that force `verdict` on exactly `resolved`, a selector as the server lists it.
 fn fetch_overrides(
     server: &ControlClient,
     resolved: &str,
     verdict: &str,
 ) -> Result<Vec<OverrideStatus>, String> {
     let mut overrides: Vec<OverrideStatus> = server.get_typed("/overrides")?;
-    overrides.retain(|entry| entry.target == resolved && entry.verdict == verdict);
+    overrides.retain(|entry| entry.target.eq_ignore_ascii_case(resolved) && entry.verdict == verdict);
     Ok(overrides)
 }
 
@@ -150,7 +149,8 @@ fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String
     let path = format!("/nodes?{}", encode_query([("target", target)]));
     let nodes: Vec<TargetStatus> = server.get_typed(&path)?;
     let is_single_node = |node: &&TargetStatus| {
-        target.parse::<IpAddr>().is_ok() || (*node.node == *target && *node.cluster != *target)
+        target.parse::<IpAddr>().is_ok()
+            || (node.node.eq_ignore_ascii_case(target) && !node.cluster.eq_ignore_ascii_case(target))
     };
     match nodes.first().filter(is_single_node) {
         Some(node) => Ok(format!("{}/{}", node.cluster, node.node)),

@@ -70,8 +70,8 @@ impl AwaitedOverride {
                 ))
             }
             Some(progress) => Err(format!(
-                "not safe to stop {target}: {}; either some clients have no other healthy node, or a newer \
-                 `up` override applies",
+                "not safe to stop {target}: {}; either some clients have no other healthy node that they can reach, \
+                 or a newer `up` override applies",
                 progress.describe_rotation()
             )),
         }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::change_args::ChangeArgs;
 use crate::cli::support::offline_change::{AttributionArgs, OfflineOutcome, StateDirAccess};
-use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::text::wording::invalid_key_reason;
 use steerdns_core::fleet::registry::MemberRegistry;
@@ -164,7 +164,7 @@ fn save_credentials(
     let path = server.state.join(state::CREDENTIALS_FILE);
     if path.exists() && read_credentials(&server.state).is_err() {
         // The unreadable file may hold the only copy of the fleet's CA key.
-        eprintln!("{}", state::preserve_corrupt_file(&path)?);
+        print_stderr_line(state::preserve_corrupt_file(&path)?);
     }
     state::write_credentials(&access.enter()?, &text).map_err(|error| {
         format!("cannot write `{}`: {error}", server.state.join(state::CREDENTIALS_FILE).display())
@@ -233,10 +233,10 @@ fn add_member(
         .map(|ip| std::net::SocketAddr::new(ip, port));
     let peer = addresses.map(|address| address.to_string()).next();
     let added = FleetCredentials { peer, ..issued };
-    eprintln!(
+    print_stderr_line(format_args!(
         "run `steerdns fleet join -` on {name} and paste this join token (it contains a private key, so \
          transfer it securely):"
-    );
+    ));
     let output = format!("{}\n", added.to_join_token());
     Ok(OfflineOutcome { summary: format!("issued a join token for `{name}`"), output })
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::change_args::ChangeArgs;
 use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply};
 use crate::cli::support::status_text::{format_override, scheduled_start};
-use crate::cli::{print_stdout, report_failure};
+use crate::cli::{print_stderr, print_stdout, report_failure};
 use steerdns_config::text::duration;
 use steerdns_core::observability::status::OverrideStatus;
 use steerdns_io::admin::requests::OverrideRequest;
@@ -95,7 +95,7 @@ fn prompt_for_confirmation(message: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }
-    eprint!("{}\nApply anyway? [y/N] ", message.trim_end());
+    print_stderr(format_args!("{}\nApply anyway? [y/N] ", message.trim_end()));
     let mut answer = String::new();
     let is_read = io::stdin().lock().read_line(&mut answer).is_ok();
     is_read && matches!(answer.trim(), "y" | "Y" | "yes")

@@ -7,7 +7,7 @@ use crate::cli::support::control_client::{ControlClient, ControlError, extract_o
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::OutputFormat;
 use crate::cli::support::table::{format_table, is_color_enabled};
-use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::observability::history::entry::format_actor;
 use steerdns_io::admin::requests::{RecordQuery, to_query_string};
@@ -95,10 +95,14 @@ impl RecordsArgs {
                 | ControlError::PermissionDenied(message),
             ) => Err(message),
             Err(ControlError::Unreachable(message)) => {
-                let (server, plan) =
-                    load::load_without_geo_data(self.server.config_path()?).ok_or(message)?;
+                let (server, plan) = load::ConfigLoader::new(self.server.config_path()?)
+                    .load_without_geo_data()
+                    .ok_or(message)?;
                 let stored = state::read_journal(&server.state);
-                stored.corruption.iter().for_each(|message| eprintln!("steerdns: {message}"));
+                stored
+                    .corruption
+                    .iter()
+                    .for_each(|message| print_stderr_line(format_args!("steerdns: {message}")));
                 let writes: Vec<_> = stored.journal.rrsets().map(Arc::clone).collect();
                 let filter = RecordFilter::parse(&self.record_query()).map_err(|error| error.message)?;
                 Ok(filter.matching_records(

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
-use crate::cli::report_failure;
 use crate::cli::support::control_client::ControlError;
+use crate::cli::{print_stderr_line, report_failure};
 use steerdns_io::admin::requests::ReloadRequest;
 
 /// Reload the configuration of the running server.
@@ -45,7 +45,7 @@ impl ReloadArgs {
         match self.change.post("/reload", &request) {
             Ok(reply) => self.change.print_outcome(&reply),
             Err(ControlError::Rejected(diagnostics)) => {
-                eprintln!("{}", diagnostics.trim_end());
+                print_stderr_line(diagnostics.trim_end());
                 report_failure("reload failed; the server is still running the last known good configuration")
             }
             Err(error) => report_failure(error),

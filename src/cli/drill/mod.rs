@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
-use super::{print_stdout, report_failure};
+use super::{print_stderr_line, print_stdout, report_failure};
 use crate::cli::analyze::answer_weights::AnswerWeights;
 use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
@@ -207,7 +207,7 @@ impl DrillArgs {
         let reasons: BTreeSet<String> =
             reports.flat_map(|impact| self.threshold_violations(impact)).collect();
         for reason in &reasons {
-            eprintln!("steerdns: {reason}");
+            print_stderr_line(format_args!("steerdns: {reason}"));
         }
         let faults = reasons.into_iter().collect();
         Ok(DrillRunOutcome {

@@ -12,10 +12,10 @@ use super::DrillError;
 use super::dns_client::{DrillClient, DrillQuery};
 use super::report::{DrillQueryStats, LiveDrillReport, RECOVERY_TIMEOUT};
 use super::scheduled::DrillRunOutcome;
-use crate::cli::print_stdout;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::ImpactFormat;
+use crate::cli::{print_stderr, print_stderr_line, print_stdout};
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
@@ -192,17 +192,20 @@ fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, Strin
         );
     }
     let services = format_count(preview.services.len(), "service");
-    eprintln!(
+    print_stderr_line(format_args!(
         "The server will treat {} as failed for {length}. This affects {services}.",
         preview.nodes.join(", ")
-    );
+    ));
     for other in &preview.not_in_rotation {
-        eprintln!("{other} is not in rotation, so the drill cannot measure it.");
+        print_stderr_line(format_args!("{other} is not in rotation, so the drill cannot measure it."));
     }
     if !preview.unserved.is_empty() {
-        eprintln!("WARNING: clients of {} will get NO ANSWER.", preview.unserved.join(", "));
+        print_stderr_line(format_args!(
+            "WARNING: clients of {} will get NO ANSWER.",
+            preview.unserved.join(", ")
+        ));
     }
-    eprint!("Start the drill? [yes/no] ");
+    print_stderr("Start the drill? [yes/no] ");
     let _ = io::stderr().flush();
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line).map_err(|error| error.to_string())?;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::cli::monitor::alert::{send_test_alert, warn_if_not_loaded};
 use crate::cli::monitor::report::{HistoryCollection, read_server_config};
 use crate::cli::monitor::report_period::{ParsedPeriod, parse_period};
-use crate::cli::report_failure;
 use crate::cli::support::control_client::ControlClient;
+use crate::cli::{print_stderr_line, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::displaced::DisplacementReason;
 use steerdns_core::base::time::{duration_to_millis, format_rfc3339};
@@ -108,10 +108,12 @@ impl ScheduledDrillArgs {
             for AlertTestResult { receiver, why: reason, .. } in &test_results {
                 match reason {
                     Some(reason) => outcome.faults.push(format!("{receiver}: {reason}")),
-                    None => eprintln!("steerdns: {receiver}: delivered the test alert"),
+                    None => print_stderr_line(format_args!("steerdns: {receiver}: delivered the test alert")),
                 }
             }
-            outcome.faults[before..].iter().for_each(|fault| eprintln!("steerdns: {fault}"));
+            outcome.faults[before..]
+                .iter()
+                .for_each(|fault| print_stderr_line(format_args!("steerdns: {fault}")));
         }
         let report_result = self
             .report
@@ -193,7 +195,7 @@ fn write_report(
             _ => document.to_markdown(),
         };
         std::fs::write(&path, text).map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
-        eprintln!("steerdns: wrote the report to `{}`", path.display());
+        print_stderr_line(format_args!("steerdns: wrote the report to `{}`", path.display()));
     }
     Ok(())
 }

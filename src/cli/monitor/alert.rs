@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::cli::support::output::OutputFormat;
-use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
@@ -126,10 +126,10 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
         missing = find_missing().unwrap_or_default();
     }
     for name in &missing {
-        eprintln!(
+        print_stderr_line(format_args!(
             "steerdns: warning: the running server has not loaded receiver `{name}` and sends it no alerts; \
              run `steerdns reload`"
-        );
+        ));
     }
 
     let is_file_newer = || {
@@ -137,11 +137,11 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
         Some(file_age.as_secs() < fetch_status()?.loaded_s_ago)
     };
     if missing.is_empty() && is_file_newer() == Some(true) {
-        eprintln!(
+        print_stderr_line(format_args!(
             "steerdns: warning: `{}` changed after the running server loaded it, so the server may use \
              different receiver settings; run `steerdns reload`",
             config.display()
-        );
+        ));
     }
 }
 

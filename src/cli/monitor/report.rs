@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::report_period::{ParsedPeriod, parse_period};
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::output::EXIT_USAGE;
-use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
@@ -90,7 +90,7 @@ impl ReportArgs {
             Err(message) => return report_failure(message),
         };
         for (server, reason) in &histories.missing {
-            eprintln!("steerdns: {server}: {reason}");
+            print_stderr_line(format_args!("steerdns: {server}: {reason}"));
         }
         print_stdout(match self.format {
             ReportFormat::Markdown => build_report_document(&histories.merge(), offset_secs).to_markdown(),

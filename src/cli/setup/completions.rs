@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use clap_complete::aot::{Shell, generate};
 
-use crate::cli::{CommandLine, print_stdout};
+use crate::cli::{CommandLine, print_stderr_line, print_stdout};
 use steerdns_config::text::wording::format_value;
 
 /// The environment variable that overrides the default of `--format`.
@@ -45,10 +45,10 @@ pub(crate) fn apply_format_env(command: clap::Command) -> clap::Command {
         "text" => set_default_format(command, "text"),
         "json" => set_default_format(command, "json"),
         other => {
-            eprintln!(
+            print_stderr_line(format_args!(
                 "steerdns: ignoring {FORMAT_ENV_VAR}: expected `text` or `json`, found `{}`",
                 format_value(other)
-            );
+            ));
             command
         }
     }

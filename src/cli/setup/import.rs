@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::cli::support::output::DiagnosticFormatArg;
-use crate::cli::{print_stdout, report_failure};
+use crate::cli::{print_stderr, print_stdout, report_failure};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::FileSystem;
@@ -163,7 +163,7 @@ impl ImportArgs {
             Ok(_) => {
                 let status = print_stdout(text);
                 // Programs read these formats, and expect only diagnostics on standard output.
-                eprint!("{summary}");
+                print_stderr(summary);
                 status
             }
             Err(diagnostics) => {

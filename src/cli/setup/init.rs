@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::{init_files, init_prompts};
 use crate::cli::support::table::format_table;
-use crate::cli::{PACKAGED_CONFIG_DIR, print_stdout, report_failure};
+use crate::cli::{PACKAGED_CONFIG_DIR, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::clusters::location::format_point;
 use steerdns_config::diagnostic::render;
 use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
@@ -167,7 +167,7 @@ impl InitArgs {
                 Some(cluster) => cluster.nodes.extend(nodes),
                 None => {
                     if let Some(note) = input::assumed_region_note(text, &key) {
-                        eprintln!("steerdns: {note}");
+                        print_stderr_line(format_args!("steerdns: {note}"));
                     }
                     clusters.push(InitCluster { key, location, nodes });
                 }

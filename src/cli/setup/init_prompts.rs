@@ -2,6 +2,7 @@
 
 use std::io::BufRead;
 
+use crate::cli::{print_stderr, print_stderr_line};
 use steerdns_config::init::{InitCluster, InitConfig, InitLocation, InitService, input};
 use steerdns_core::topology::geo::places::PlaceMatch;
 
@@ -13,8 +14,8 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
             prompt_until_valid(input, "Zone to serve (such as live.example.com)", input::parse_host_name)?;
     }
     if starter.clusters.is_empty() {
-        eprintln!(
-            "\nName each cluster after its city (such as Mumbai), airport code (such as sin) or cloud region."
+        print_stderr_line(
+            "\nName each cluster after its city (such as Mumbai), airport code (such as sin) or cloud region.",
         );
         while let Some(cluster) = prompt_for_cluster(&starter.clusters, input)? {
             starter.clusters.push(cluster);
@@ -35,7 +36,7 @@ pub(crate) fn prompt_for_missing(starter: &mut InitConfig, input: &mut impl BufR
         starter.nameservers =
             prompt_until_valid(input, question, |text| input::parse_nameservers(text, &starter.zone))?;
     }
-    eprintln!();
+    print_stderr_line("");
     Ok(())
 }
 
@@ -61,7 +62,7 @@ fn prompt_for_location(place: &PlaceMatch, input: &mut impl BufRead) -> Result<I
     }
     let candidates = place.candidates();
     for (number, city) in (1..).zip(&candidates) {
-        eprintln!("  {number}) {} ({})", city.name, city.country());
+        print_stderr_line(format_args!("  {number}) {} ({})", city.name, city.country()));
     }
     let listed = if candidates.is_empty() { "" } else { "number from the list, " };
     let question = format!("  Location ({listed}city, airport code, cloud region, or latitude,longitude)");
@@ -109,15 +110,15 @@ fn prompt_until_valid<T>(
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> Result<T, String> {
     loop {
-        eprint!("{question}: ");
+        print_stderr(format_args!("{question}: "));
         let mut line = Vec::new();
         if !matches!(input.read_until(b'\n', &mut line), Ok(1..)) {
-            eprintln!();
+            print_stderr_line("");
             return Err("unexpected end of input; no files were written".into());
         }
         match parse(String::from_utf8_lossy(&line).trim()) {
             Ok(value) => return Ok(value),
-            Err(message) => eprintln!("  {message}"),
+            Err(message) => print_stderr_line(format_args!("  {message}")),
         }
     }
 }

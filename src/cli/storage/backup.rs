@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::cli::support::output::OutputFormat;
-use crate::cli::{ConfigArgs, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
 use steerdns_core::base::text::format_count;
 use steerdns_server::backup::create_backup;
 
@@ -42,7 +42,9 @@ impl BackupArgs {
         if output.is_none()
             && let Err(error) = restrict_redirected_file()
         {
-            eprintln!("steerdns: cannot make the output file private: {error}; run `chmod 600` on it");
+            print_stderr_line(format_args!(
+                "steerdns: cannot make the output file private: {error}; run `chmod 600` on it"
+            ));
         }
 
         let summary = match create_backup(&self.config.path(), output, self.databases) {
@@ -50,7 +52,10 @@ impl BackupArgs {
             Err(message) => return report_failure(message),
         };
         for path in &summary.unreadable {
-            eprintln!("steerdns: the backup omits `{}`, which cannot be read", path.display());
+            print_stderr_line(format_args!(
+                "steerdns: the backup omits `{}`, which cannot be read",
+                path.display()
+            ));
         }
 
         let Some(output) = output else { return ExitCode::SUCCESS };

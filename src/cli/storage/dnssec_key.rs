@@ -21,7 +21,7 @@ use steerdns_core::dns::dnssec::rollover::{self, ParentDs};
 use steerdns_core::dns::dnssec::signer::{SigningPolicy, ZoneKey};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_io::clock::unix_now;
-use steerdns_io::load::load_without_geo_data;
+use steerdns_io::load::ConfigLoader;
 use steerdns_io::probe::parent_ds::{ParentDiscovery, lookup_parent_ds};
 use steerdns_io::state::{KEYS_DIR, read_zone_keys, write_key};
 use steerdns_server::dnssec::key_manager::generate_zone_keys;
@@ -148,7 +148,8 @@ impl KeyArgs {
 
 /// Skips the GeoIP data.
 fn load_config(config: &ConfigArgs) -> Result<(ServerConfig, Plan), String> {
-    load_without_geo_data(&config.path())
+    ConfigLoader::new(&config.path())
+        .load_without_geo_data()
         .ok_or_else(|| "the configuration has errors; run `steerdns check` for details".into())
 }
 

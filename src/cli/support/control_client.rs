@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::running_demos::{is_example_config, running_demo_configs};
+use crate::cli::print_stderr_line;
 use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, has_errors};
@@ -67,11 +68,11 @@ impl ControlClient {
         let (server, diagnostics) =
             load::read_server_config_lenient(config).map_err(|diagnostics| render(&diagnostics))?;
         if has_errors(&diagnostics) {
-            eprintln!(
+            print_stderr_line(format_args!(
                 "{}steerdns: continuing despite these errors, because the server may still be running the \
                  last known good configuration",
                 render(&diagnostics)
-            );
+            ));
         }
         Ok(control::socket_path(&server.state))
     }
@@ -121,11 +122,11 @@ fn discover_config() -> Result<PathBuf, String> {
         [] => Ok(default_path),
         [demo] => {
             if exists && !is_example {
-                eprintln!(
+                print_stderr_line(format_args!(
                     "steerdns: the current user cannot connect to the server configured in `{}`; using the \
                      running demo instead",
                     default_path.display()
-                );
+                ));
             }
             Ok(demo.clone())
         }

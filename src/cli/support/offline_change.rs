@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
+use crate::cli::print_stderr_line;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::base::text::to_single_line;
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
@@ -71,10 +72,10 @@ impl AttributionArgs {
             });
             if let (Ok(_), Err(error)) = (&result, written) {
                 let path = server.state.join(AUDIT_FILE);
-                eprintln!(
+                print_stderr_line(format_args!(
                     "steerdns: the change was applied, but cannot be recorded in `{}`: {error}",
                     path.display()
-                );
+                ));
             }
         }
         result.map(|outcome| outcome.output)

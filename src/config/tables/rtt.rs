@@ -61,6 +61,9 @@ const DATE_COMMENT_PREFIX: &str = "# measured until ";
 const STALE_COMMENT_PREFIX: &str = "# stale clusters: ";
 /// Marks a table without rows as intended. `steerdns-rtt --empty` writes it.
 const EMPTY_COMMENT: &str = "# intentionally empty";
+/// Announces [`END_COMMENT`], so that a table which was cut short is not applied.
+const END_ANNOUNCEMENT: &str = "# incomplete without its last line";
+const END_COMMENT: &str = "# end of table";
 /// How many unknown clusters the note on a learned table names.
 const NAMED_CLUSTERS_MAX: usize = 5;
 /// How many lines are searched for these comments.
@@ -80,6 +83,16 @@ pub(crate) fn parse_rtt_table(
     name: &str,
     clusters: &BTreeMap<&str, ClusterId>,
 ) -> (ParsedRttTable, Vec<Diagnostic>) {
+    let has_end =
+        || source.text.lines().rev().any(|line| line.trim_start_matches('"').starts_with(END_COMMENT));
+    if find_comment(&source.text, END_ANNOUNCEMENT).is_some() && !has_end() {
+        let message = format!("`{}` was cut short: its last line, `{END_COMMENT}`, is missing", source.path);
+        return (
+            ParsedRttTable::default(),
+            vec![Diagnostic::global_error(message).with_external_file(&source.path)],
+        );
+    }
+
     let learned = parse_learned_metadata(&source.text, name, clusters);
     let unknown_clusters =
         if learned.is_some() { UnknownClusters::Retired } else { UnknownClusters::Invalid };
@@ -237,15 +250,20 @@ fn parse_rows(
     (rows, diagnostics)
 }
 
-/// Returns the comments that precede a learned table. The arguments are as in [`LearnedTableMetadata`], with the clusters' keys.
-pub fn format_date_comments(measured_until: Duration, stale_clusters: &[(&str, Duration)]) -> String {
+/// Adds the comments of a learned table to `table`. The other arguments are as in [`LearnedTableMetadata`], with the
+/// clusters' keys.
+pub fn add_learned_comments(
+    table: &str,
+    measured_until: Duration,
+    stale_clusters: &[(&str, Duration)],
+) -> String {
     let mut text = format!("{DATE_COMMENT_PREFIX}{}\n", to_timestamp(measured_until));
     if !stale_clusters.is_empty() {
         let entries: Vec<String> =
             stale_clusters.iter().map(|(key, until)| format!("{key}={}", to_timestamp(*until))).collect();
         text += &format!("{STALE_COMMENT_PREFIX}{}\n", entries.join(" "));
     }
-    text
+    format!("{text}{END_ANNOUNCEMENT}\n{table}{END_COMMENT}\n")
 }
 
 fn to_timestamp(unix_time: Duration) -> Timestamp {
@@ -259,7 +277,7 @@ pub fn format_rtt_table(rows: &[RttRow], cluster_keys: &[&str]) -> String {
     let mut text =
         format!("{},{NETWORKS_COLUMN},{ONLY_IN_COLUMN}{delay_header}\n", REQUIRED_COLUMNS.join(","));
 
-    for RttRow { source, cluster, ms, trouble, networks, country_filter } in rows {
+    for RttRow { source, cluster, ms, trouble, networks, country_filter, is_temporary: _ } in rows {
         let ms = trouble.map_or(*ms, |trouble| round_to_micros(ms + delay_ms(trouble)));
         let networks = networks.map(|count| count.to_string()).unwrap_or_default();
         let only_in = country_filter.map(|country| country.to_string()).unwrap_or_default();
@@ -444,8 +462,15 @@ impl RttRowParser<'_> {
             return None;
         }
 
-        let row =
-            RttRow { source: origin, cluster: to, ms, trouble: None, networks, country_filter: only_in };
+        let row = RttRow {
+            source: origin,
+            cluster: to,
+            ms,
+            trouble: None,
+            networks,
+            country_filter: only_in,
+            is_temporary: false,
+        };
         let delay_field = self.header.delay_index.and_then(|index| fields.get(index));
         let Some(delay) = delay_field.filter(|field| !field.text.is_empty()) else { return Some(row) };
         let troubled_row = separate_delay(row, &delay.text, self.header.separator);

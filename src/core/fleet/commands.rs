@@ -86,6 +86,9 @@ pub enum FleetCommand {
         /// other commit does. 0.1.0 ignores this.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         confirmed: Option<String>,
+        /// The commits that were rolled back, for the members that missed it. 0.6.0 ignores this.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        rolled_back: Vec<Arc<str>>,
     },
     /// The removal of a server from the fleet.
     Removed {
@@ -126,7 +129,9 @@ impl FleetCommand {
                 from_ms: *from_ms,
                 until_ms: *until_ms,
             }),
-            FleetCommand::Commit { .. } => Some(FleetCommand::Commit { pin: None, confirmed: None }),
+            FleetCommand::Commit { .. } => {
+                Some(FleetCommand::Commit { pin: None, confirmed: None, rolled_back: Vec::new() })
+            }
             FleetCommand::AcmeChallenge { .. } | FleetCommand::Removed { .. } | FleetCommand::Unknown => None,
         }
     }

@@ -4,6 +4,9 @@
 //! it are the *earlier* commits, which a rollback without an ID returns to one by one. A rolled-back commit stays listed until
 //! the server follows the branch again, so that a resume without the repository can recognize it.
 //!
+//! A member that was down has no such entries, so each rollback and resume of a fleet also carries
+//! [`GitSyncState::rolled_back`].
+//!
 //! `is_descendant(a, b)` returns whether commit `a` descends from commit `b`.
 
 use std::sync::Arc;
@@ -18,6 +21,15 @@ const MAX_GOOD_COMMITS: usize = 20;
 pub struct PeerCommit {
     pub member: Arc<str>,
     pub id: Arc<str>,
+}
+
+/// What the fleet contributes to a rollback or resume. The default is for a server without a fleet.
+#[derive(Clone, Debug, Default)]
+pub struct FleetCommits {
+    /// The members that the rollback also applies to.
+    pub peers: Vec<PeerCommit>,
+    /// The list in the fleet's latest rollback or resume.
+    pub rolled_back: Vec<Arc<str>>,
 }
 
 impl GitSyncState {
@@ -52,6 +64,37 @@ impl GitSyncState {
         history
     }
 
+    /// Adds what the rollback to the active commit undoes, here and on the `peers`, to the fleet's list.
+    pub fn record_rollback(&mut self, peers: &[PeerCommit], is_descendant: impl Fn(&str, &str) -> bool) {
+        let active = &self.active_commit;
+        let on_peers = peers.iter().map(|peer| &peer.id).filter(|id| !is_descendant(active, id));
+        let here = self.good_commits.iter().take_while(|id| *id != active);
+
+        let mut rolled_back = Vec::new();
+        for id in on_peers.chain(here).chain(&self.rolled_back) {
+            if id != active && !rolled_back.contains(id) {
+                rolled_back.push(Arc::clone(id));
+            }
+        }
+        rolled_back.truncate(MAX_GOOD_COMMITS);
+        self.rolled_back = rolled_back;
+    }
+
+    /// Removes the active commit from the fleet's list, because a resume has found it to be the branch's newest.
+    pub fn record_resume(&mut self) {
+        self.rolled_back.retain(|id| *id != self.active_commit);
+    }
+
+    /// Returns whether a resume may apply `id`, the newest commit that was fetched before the repository became unreachable.
+    pub fn may_resume_with_cached(&self, id: &Arc<str>) -> bool {
+        !self.rolled_back.contains(id) && (*id == self.active_commit || !self.good_commits.contains(id))
+    }
+
+    /// Returns whether the server is pinned, or would be if it had not missed the rollback.
+    pub fn is_pinned_or_rolled_back(&self) -> bool {
+        self.pin.is_some() || self.rolled_back.contains(&self.active_commit)
+    }
+
     /// Adds the active commit if it is the first one, or if the last process exited before recording it.
     pub fn history_after_restart(&self) -> Vec<Arc<str>> {
         let mut history = self.good_commits.clone();
@@ -84,7 +127,7 @@ impl GitSyncState {
             ));
         }
 
-        let Some(previous) = kept.get(1) else {
+        let Some(previous) = kept.iter().skip(1).find(|id| !self.rolled_back.contains(id)) else {
             return Err("no previous commit to roll back to: specify a commit ID".into());
         };
         if let Some(rejected) = &self.rejected {

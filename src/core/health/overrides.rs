@@ -427,7 +427,7 @@ mod tests {
         let clear = |scope| OverrideChange::Clear(NodeSelector::parse("sin").unwrap(), scope);
         overrides.apply_change(clear(ClearScope::Fleet(None)), &mut events);
         assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Down); 3]);
-        overrides.apply_change(clear(ClearScope::Local), &mut events);
+        overrides.apply_change(clear(ClearScope::Local(u64::MAX)), &mut events);
         assert_eq!(effective_kinds(&overrides), [Some(OverrideKind::Up), None, None]);
     }
 

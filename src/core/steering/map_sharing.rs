@@ -101,7 +101,8 @@ impl PolicyMapInput<'_> {
             (default_share, rule_shares.collect::<Vec<_>>()).hash(hasher);
         }
 
-        for RttRow { source, cluster, ms, trouble, country_filter, networks: _ } in rtt_rows {
+        for RttRow { source, cluster, ms, trouble, country_filter, networks: _, is_temporary: _ } in rtt_rows
+        {
             (positions.get(cluster).copied(), ms.to_bits(), trouble).hash(hasher);
             if let Some(country) = country_filter {
                 (6, country).hash(hasher);

@@ -1,7 +1,7 @@
 //! Summarizes the rows of an RTT table that have [`PathTrouble`], which are one for each location, by network path.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +86,37 @@ impl PathKey {
             asn,
             cluster,
             trouble: TroubleKind::from_trouble(path.trouble),
+        }
+    }
+}
+
+/// Returns `rows` to their usual RTTs.
+pub fn remove_trouble(rows: &mut Vec<RttRow>) {
+    rows.retain(|row| !row.is_temporary);
+    rows.iter_mut().for_each(|row| row.trouble = None);
+}
+
+/// Gives `rows` the trouble of a `newer` table, but not its usual RTTs. A slow path that `rows` lacks comes with the
+/// other paths of its clients, because a cluster without a row never overtakes one that has a row.
+pub fn replace_trouble(rows: &mut Vec<RttRow>, newer: &[RttRow]) {
+    remove_trouble(rows);
+
+    let clients = |row: &RttRow| (row.source.to_string(), row.country_filter);
+    let known: HashMap<_, usize> =
+        rows.iter().enumerate().map(|(index, row)| ((clients(row), row.cluster), index)).collect();
+    let is_new_slow_path = |row: &&RttRow| {
+        matches!(row.trouble, Some(PathTrouble::Slow { .. }))
+            && !known.contains_key(&(clients(row), row.cluster))
+    };
+    let slowed: HashSet<_> = newer.iter().filter(is_new_slow_path).map(clients).collect();
+
+    for row in newer {
+        match known.get(&(clients(row), row.cluster)) {
+            Some(index) => rows[*index].trouble = row.trouble,
+            None if row.trouble.is_some() || slowed.contains(&clients(row)) => {
+                rows.push(RttRow { is_temporary: true, ..*row });
+            }
+            None => {}
         }
     }
 }

@@ -163,7 +163,7 @@ pub struct ConfigLoader<'a> {
     pub assume_databases_unchanged: bool,
     /// Modifies the linked configuration before it is compiled.
     pub adjust: &'a dyn Fn(&mut ValidatedConfig),
-    /// Receives a plan like that of [`load_without_geo_data`] before the geolocation data is read. It shares
+    /// Receives a plan like that of [`ConfigLoader::load_without_geo_data`] before the geolocation data is read. It shares
     /// its compiled zones with the final plan.
     pub on_early_plan: Option<EarlyPlanFn<'a>>,
 }
@@ -607,18 +607,20 @@ pub fn read_alert_config(config_path: &Path) -> Result<(AlertingConfig, ServerCo
     if has_errors(&diagnostics) { Err(diagnostics) } else { Ok((settings, server)) }
 }
 
-/// Compiles without GeoIP databases and geofeeds, so all clients of a policy get the same cluster. That is
-/// enough to answer names that are not steered by location. Returns `None` if a file has an error.
-pub fn load_without_geo_data(config_path: &Path) -> Option<(ServerConfig, Plan)> {
-    let (validated, diagnostics) = ConfigLoader::new(config_path).read_and_link();
-    if has_errors(&diagnostics) {
-        return None;
+impl ConfigLoader<'_> {
+    /// Compiles without GeoIP databases and geofeeds, so all clients of a policy get the same cluster. That is
+    /// enough to answer names that are not steered by location. Returns `None` if a file has an error.
+    pub fn load_without_geo_data(self) -> Option<(ServerConfig, Plan)> {
+        let (validated, diagnostics) = self.read_and_link();
+        if has_errors(&diagnostics) {
+            return None;
+        }
+        let validated = validated?;
+        let ValidatedConfig { server, mut parts, .. } = validated;
+        let wanted = collect_map_specs(&parts);
+        let unmapped = compile_zones(&wanted, &mut parts).ok()?;
+        Some((server, without_geo_data(unmapped, &wanted, &parts)?))
     }
-    let validated = validated?;
-    let ValidatedConfig { server, mut parts, .. } = validated;
-    let wanted = collect_map_specs(&parts);
-    let unmapped = compile_zones(&wanted, &mut parts).ok()?;
-    Some((server, without_geo_data(unmapped, &wanted, &parts)?))
 }
 
 /// Compiles everything except the maps. Takes the zones out of `parts`, and leaves what the maps are built

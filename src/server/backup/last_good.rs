@@ -26,6 +26,7 @@ use steerdns_config::document::normalize_path;
 use steerdns_config::read::FileSystem;
 use steerdns_config::read::empty_file::has_content;
 use steerdns_config::server::{self, ServerConfig};
+use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
 use steerdns_io::load::disk::{list_files, read_file};
@@ -162,6 +163,17 @@ pub(crate) fn find_last_good(config: &Path) -> Result<Option<LastGoodConfig>, St
     Ok(None)
 }
 
+/// Returns the plan of the last good configuration, without its maps, if a TOML file has changed since.
+pub(crate) fn load_replaced_plan(server: &ServerConfig) -> Option<Plan> {
+    let last_good = open_last_good(&server.state.join(LAST_GOOD_FILE), &config_path(server)).ok()??;
+    let mut settings =
+        last_good.paths.iter().filter(|path| path.extension().is_some_and(|end| end == "toml"));
+    if settings.all(|path| read_file(path).ok() == last_good.read_file(path)) {
+        return None;
+    }
+    last_good.with_loader(|loader| loader.load_without_geo_data()).map(|(_, plan)| plan)
+}
+
 /// Returns `None` if the archive does not exist or belongs to a steerdns.toml other than `config`.
 fn open_last_good(path: &Path, config: &Path) -> Result<Option<LastGoodConfig>, String> {
     if !path.exists() {
@@ -254,6 +266,24 @@ impl LastGoodConfig {
     /// If a GeoIP database is missing or corrupt, the cached maps that were compiled from it are still used.
     /// The configuration can be invalid, for example after an upgrade or because its repository is gone.
     pub(crate) fn load(&self) -> Result<LoadedConfig, Vec<Diagnostic>> {
+        let cache = Arc::default();
+        let mut loaded = self.with_loader(|loader| {
+            let loader = ConfigLoader { map_cache: Some(&cache), ..loader };
+            let trusting = ConfigLoader { assume_databases_unchanged: true, ..loader };
+            loader.load().or_else(|diagnostics| trusting.load().map_err(|_| diagnostics))
+        })?;
+
+        // With a repository, report the commit that is active now, even if the archive was written at a
+        // different one.
+        let tree_commit = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
+        let tree_commit =
+            tree_commit.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
+        let archived_commit = || self.archive.manifest.commit.clone().map(Into::into);
+        loaded.plan.settings.commit = tree_commit.or_else(archived_commit);
+        Ok(loaded)
+    }
+
+    fn with_loader<T>(&self, load: impl FnOnce(ConfigLoader<'_>) -> T) -> T {
         let archive_fs = ArchiveFs::new(&self.archive, &self.paths);
         let server = &self.server;
         let file = |path: &Path| match is_geoip_database(server, path) || is_in_repository(server, path) {
@@ -266,20 +296,6 @@ impl LastGoodConfig {
         };
         let disk = FileSystem { read_file: &file, list_dir: &list_dir };
         let config = config_path(server);
-        let cache = Arc::default();
-        let loader =
-            ConfigLoader { file_system: disk, map_cache: Some(&cache), ..ConfigLoader::new(&config) };
-        let retry_trusting = |diagnostics| {
-            ConfigLoader { assume_databases_unchanged: true, ..loader }.load().map_err(|_| diagnostics)
-        };
-        let mut loaded = loader.load().or_else(retry_trusting)?;
-        // With a repository, report the commit that is active now, even if the archive was written at a
-        // different one.
-        let tree_commit = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
-        let tree_commit =
-            tree_commit.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
-        let archived_commit = || self.archive.manifest.commit.clone().map(Into::into);
-        loaded.plan.settings.commit = tree_commit.or_else(archived_commit);
-        Ok(loaded)
+        load(ConfigLoader { file_system: disk, ..ConfigLoader::new(&config) })
     }
 }

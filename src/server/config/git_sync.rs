@@ -26,6 +26,7 @@ use crate::state_writer::StateWriter;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::server::git::CURRENT_LINK;
+use steerdns_core::fleet::commit_history::FleetCommits;
 use steerdns_core::observability::alert::condition::git_sync::{
     FetchFailure, GitSyncState, RejectedCommit, short_commit_id,
 };
@@ -169,7 +170,8 @@ impl GitSync {
         loop {
             let command = commands.recv_timeout(next_poll.saturating_duration_since(Instant::now()));
             match command {
-                Ok(GitSyncCommand::Rollback(request, peers, reply)) => {
+                Ok(GitSyncCommand::Rollback(request, FleetCommits { peers, rolled_back }, reply)) => {
+                    self.status.rolled_back = rolled_back;
                     self.interrupt.store(false, Ordering::Relaxed);
                     let result = if request.resume {
                         self.resume_branch(&request)
@@ -183,7 +185,8 @@ impl GitSync {
                     let _ = reply.send(result);
                     continue;
                 }
-                Ok(GitSyncCommand::FollowFleet { who, confirmed, reply }) => {
+                Ok(GitSyncCommand::FollowFleet { who, confirmed, rolled_back, reply }) => {
+                    self.status.rolled_back = rolled_back;
                     self.interrupt.store(false, Ordering::Relaxed);
                     let result = self.follow_fleet(&who, confirmed.as_deref());
                     self.reload_notices.clear();

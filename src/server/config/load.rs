@@ -12,10 +12,12 @@ use crate::process::privileges;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::read::parent_directory;
 use steerdns_config::server::ServerConfig;
+use steerdns_config::validate::ValidatedConfig;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::alert::condition::file_faults::FileFault;
+use steerdns_core::steering::path_trouble::replace_trouble;
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::GitLimits;
 use steerdns_io::git::worktree;
@@ -77,6 +79,17 @@ fn load_with_fallback(load: ConfigLoader<'_>) -> TrackedLoad {
     if suspects.len() > 1 {
         selections.push(&suspects);
     }
+
+    // Only the usual RTTs are held back. Expectations ignore blocked and slow paths.
+    let adjust = |validated: &mut ValidatedConfig| {
+        for (policy, newest) in validated.parts.policies.iter_mut().zip(&loaded.plan.policies) {
+            if newest.learned_table.is_some() && policy.clusters == newest.clusters {
+                replace_trouble(&mut policy.rtt_rows, &newest.rtt_rows);
+            }
+        }
+    };
+    let load = ConfigLoader { adjust: &adjust, ..load };
+
     for selection in selections {
         if let Some(retry) = load_with_last_good_files(load, &[&diagnostics, selection].concat())
             && retry.result.as_ref().is_ok_and(|loaded| loaded.expectations.failures.is_empty())

@@ -60,6 +60,9 @@ impl GitSync {
 
         self.report_commit(&id, CommitAction::Pinned { who: who.clone(), why: why.clone() });
         self.status.good_commits = history;
+        let mut status = self.status.clone();
+        status.record_rollback(peers, |pinned, other| self.is_descendant(pinned, other).unwrap_or(false));
+        self.status = status;
         self.status.pin =
             Some(CommitPin { id: id.clone(), operator: who.into(), reason: why.into(), since: unix_now() });
 
@@ -86,6 +89,7 @@ impl GitSync {
 
     /// Removes the rolled-back commits from the history, now that the active commit is the branch's newest.
     fn forget_rolled_back_commits(&mut self) {
+        self.status.record_resume();
         self.save_history(self.status.history_after_following(&self.status.active_commit));
     }
 
@@ -138,7 +142,7 @@ impl GitSync {
     /// Performs [`GitSyncCommand::FollowFleet`](crate::requests::git_sync::GitSyncCommand::FollowFleet). A rejected commit
     /// is not an error, because it raises an alert as after any other fetch.
     pub(super) fn follow_fleet(&mut self, who: &str, confirmed: Option<&str>) -> Result<String, AdminError> {
-        let was_pinned = self.status.pin.is_some();
+        let was_pinned = self.status.is_pinned_or_rolled_back();
         let saved = self.unpin(who);
         self.publish_status();
 
@@ -177,8 +181,8 @@ impl GitSync {
         let Ok(cached) = self.mirror.branch_tip(self.git_limit()) else { return Ok(None) };
         let cached: Arc<str> = cached.into();
 
-        let GitSyncState { good_commits, active_commit, fetch_failure, .. } = &self.status;
-        if cached == *active_commit || !good_commits.contains(&cached) {
+        let GitSyncState { active_commit, fetch_failure, .. } = &self.status;
+        if self.status.may_resume_with_cached(&cached) {
             return Ok(Some(cached));
         }
         Err(AdminError::unavailable(format!(

@@ -11,6 +11,7 @@ use crate::overrides::OverrideEffect;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
+use steerdns_core::fleet::commit_history::FleetCommits;
 use steerdns_core::fleet::local::inbound::{CommandEffect, ReceivedCommand};
 use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::admin::requests::RollbackRequest;
@@ -129,14 +130,16 @@ impl Fleet {
                     accept_losses: true,
                 };
                 self.apply_rollback(envelope.clock, |reply| {
-                    GitSyncCommand::Rollback(request, Vec::new(), reply)
+                    GitSyncCommand::Rollback(request, FleetCommits::default(), reply)
                 })
             }
             CommandEffect::FollowBranch(confirmed) => {
                 let who = envelope.who.clone();
+                let rolled_back = self.member().rolled_back_commits();
                 self.apply_rollback(envelope.clock, |reply| GitSyncCommand::FollowFleet {
                     who,
                     confirmed,
+                    rolled_back,
                     reply,
                 })
             }

@@ -21,8 +21,10 @@ use crate::removal_guard::OperatorConfirmation;
 use crate::requests::PublisherRequest;
 use crate::requests::ReloadReport;
 use crate::requests::git_sync::{FetchReport, GitSyncCommand, GitSyncHandle};
+use steerdns_core::base::text::join_truncated;
 use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::fleet::commands::FleetCommand;
+use steerdns_core::fleet::commit_history::FleetCommits;
 use steerdns_core::health::overrides::OverrideChange;
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::error::AdminError;
@@ -116,7 +118,9 @@ impl ServerHandle {
         }
 
         let peers = fleet.map(|fleet| fleet.member().peer_commits(Instant::now())).unwrap_or_default();
-        git_sync.send(GitSyncCommand::Rollback(request, peers, reply));
+        let rolled_back =
+            self.fleet.get().map(|fleet| fleet.member().rolled_back_commits()).unwrap_or_default();
+        git_sync.send(GitSyncCommand::Rollback(request, FleetCommits { peers, rolled_back }, reply));
         let result = result.await.map_err(|_| shutting_down())?;
         let after = self.context.stats.state.repository_state().unwrap_or_default();
         let has_changed = after.pin != before.pin;
@@ -129,8 +133,12 @@ impl ServerHandle {
         let pin = after.pin.as_ref().map(|pin| pin.id.to_string());
         let outcome = match fleet {
             Some(fleet) => {
-                let confirmed = pin.is_none().then(|| after.active_commit.to_string());
-                let command = FleetCommand::Commit { pin: pin.clone(), confirmed };
+                let confirmed = (!after.is_pinned_or_rolled_back()).then(|| after.active_commit.to_string());
+                let command = FleetCommand::Commit {
+                    pin: pin.clone(),
+                    confirmed,
+                    rolled_back: after.rolled_back.clone(),
+                };
                 // Take the fleet lock only now, because git can be slow and a drain must not wait for it.
                 let commands = fleet.lock_commands().await;
                 format!("{message}\n{}", commands.propagate_rollback(command, &operator, &reason).await)
@@ -249,8 +257,8 @@ impl ServerHandle {
         Ok(ChangeOutcome { outcome, resolved })
     }
 
-    /// Warns if a change reached only this server because it has failed to join its fleet, unless the change
-    /// was meant to be `local_only`.
+    /// Warns if a change reached only this server because it has no fleet or has failed to join it, unless the
+    /// change was meant to be `local_only`.
     fn append_fleet_warning(&self, message: String, local_only: bool) -> String {
         if local_only {
             return message;
@@ -261,10 +269,21 @@ impl ServerHandle {
                     "{message}\napplied only on this nameserver, which is not connected to its fleet: {reason}"
                 )
             }
-            None => message,
+            None if self.fleet.get().is_some() => message,
+            None => {
+                let snapshot = self.context.snapshot_cell.load();
+                let mut zones = snapshot.plan.served_zones.iter();
+                let Some(zone) = zones.find(|zone| zone.nameservers.len() > 1) else { return message };
+                format!(
+                    "{message}\napplied only on this nameserver; repeat it on the others (the zone lists {})",
+                    join_truncated(zone.nameservers.keys(), MAX_LISTED_NAMESERVERS)
+                )
+            }
         }
     }
 }
+
+const MAX_LISTED_NAMESERVERS: usize = 4;
 
 fn resolved_parameters(change: &OverrideChange) -> ResolvedParameters {
     let (target, start) = match change {

@@ -1,5 +1,6 @@
 //! Runtime overrides: validates requests, describes their effect on clients, and persists them.
 
+mod clear;
 pub(crate) mod failback;
 pub(crate) mod lost;
 pub(crate) mod preview;
@@ -22,11 +23,13 @@ use steerdns_core::authority::impact::last_resort::find_last_resort_clusters;
 use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
-use steerdns_core::base::text::{format_count, format_list, format_time_span, to_single_line};
+use steerdns_core::base::text::{format_count, format_time_span, join_truncated, to_single_line};
 use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideStore, RuntimeOverride,
     ScheduledStart,
 };
+use steerdns_core::observability::path_text::describe_troubled_path;
+use steerdns_core::steering::rules::PathTrouble;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, OverrideKind};
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::OverrideRequest;
@@ -130,7 +133,7 @@ pub(crate) fn validate_request(
     if verdict == "clear" {
         let scope = match (request.here, request.keep_scheduled) {
             (true, true) => return Err("`keep_scheduled` cannot be combined with `here`".into()),
-            (true, false) => ClearScope::Local,
+            (true, false) => ClearScope::Local(u64::MAX),
             (false, true) => ClearScope::StartedBy(u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX)),
             (false, false) => ClearScope::All,
         };
@@ -198,6 +201,9 @@ pub(crate) fn prepare_change(
                 .map_err(|error| AdminError::not_found(error.to_string()))?;
             let count = target.count_matching_nodes(inventory);
             let overrides = publisher.overrides();
+            // The spelling identifies an override in a fleet.
+            let existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
+            let target = target.find_among(existing.map(|other| &other.target)).cloned().unwrap_or(target);
             let entry = overrides.bind_new_override(RuntimeOverride { target, ..entry }, inventory);
             if let Some(renamed) = overrides.find_displaced(&entry, inventory) {
                 return Err(AdminError::conflict(format!(
@@ -241,78 +247,8 @@ pub(crate) fn prepare_change(
             Ok((effect.change.clone(), effect))
         }
         OverrideChange::Clear(raw_target, scope) => {
-            let overrides = publisher.overrides();
-            let is_in_scope = |entry: &&Arc<RuntimeOverride>| scope.includes(entry.identity());
-            let mut existing: Vec<&NodeSelector> = Vec::new();
-            for entry in
-                overrides.active_overrides().chain(overrides.scheduled_overrides()).filter(is_in_scope)
-            {
-                if !existing.contains(&&entry.target) {
-                    existing.push(&entry.target);
-                }
-            }
-            // Try the target as given first, because its nodes may have been removed from the configuration.
-            let resolved =
-                resolve_overridden_target(&raw_target, inventory, overrides.active_overrides()).ok();
-            let bound = |selector: &NodeSelector| overrides.find_bound_target(selector, inventory);
-            let matched =
-                [Some(&raw_target), bound(&raw_target), resolved.as_ref(), resolved.as_ref().and_then(bound)]
-                    .into_iter()
-                    .flatten()
-                    .find(|target| existing.contains(target));
-            let failbacks = failback::describe_failbacks(publisher, &raw_target, scope).join("\n");
-            match matched {
-                Some(target) => {
-                    let is_match =
-                        |entry: &&Arc<RuntimeOverride>| is_in_scope(entry) && entry.target == *target;
-                    let is_active = overrides.active_overrides().any(|entry| is_match(&entry));
-                    let outcome = match bound(&raw_target) {
-                        Some(earlier) if earlier != target => {
-                            format!("the override on `{earlier}` still applies")
-                        }
-                        _ => "health checks apply again".into(),
-                    };
-                    let cleared = is_active.then(|| format!("{target}: override cleared; {outcome}"));
-                    let scheduled = overrides.scheduled_overrides().filter(|entry| entry.target == *target);
-                    let scheduled = scheduled.map(|entry| {
-                        let verb = if scope.includes(entry.identity()) { "canceled" } else { "kept" };
-                        let start = entry
-                            .scheduled_start
-                            .map(|start| start_time::format_start_time(start.unix_ms))
-                            .unwrap_or_default();
-                        format!(
-                            "{target}: {verb} the `{}` override scheduled for {start}",
-                            entry.kind.keyword()
-                        )
-                    });
-                    let failbacks = (!failbacks.is_empty()).then_some(failbacks);
-                    let summary = cleared.into_iter().chain(scheduled).chain(failbacks);
-                    let summary = summary.collect::<Vec<_>>().join("\n");
-                    let change = OverrideChange::Clear(target.clone(), scope);
-                    Ok((
-                        change.clone(),
-                        OverrideEffect { summary, ..OverrideEffect::from_fleet_change(change) },
-                    ))
-                }
-                None if !failbacks.is_empty() => {
-                    let change = OverrideChange::Clear(raw_target, scope);
-                    Ok((
-                        change.clone(),
-                        OverrideEffect { summary: failbacks, ..OverrideEffect::from_fleet_change(change) },
-                    ))
-                }
-                None if existing.is_empty() && scope == ClearScope::Local => {
-                    Err(AdminError::not_found("this nameserver has no local overrides (set with `--local`)"))
-                }
-                None if existing.is_empty() && scope != ClearScope::All => {
-                    Err(AdminError::not_found("no overrides are in effect"))
-                }
-                None if existing.is_empty() => Err(AdminError::not_found("no overrides are set")),
-                None => Err(AdminError::not_found(format!(
-                    "no override found for `{raw_target}`; overrides exist for {}",
-                    format_target_list(&existing)
-                ))),
-            }
+            let (change, summary) = clear::prepare_clear(publisher, raw_target, scope)?;
+            Ok((change.clone(), OverrideEffect { summary, ..OverrideEffect::from_fleet_change(change) }))
         }
     }
 }
@@ -372,15 +308,6 @@ fn describe_predecessor(overrides: &OverrideStore, new: &RuntimeOverride) -> Str
         (None, _) => return String::new(),
     };
     format!("\nthis {verb} the `{}` override set by {}: {}", old.kind.keyword(), old.operator, old.reason)
-}
-
-/// Formats node selectors as a list for a message, naming the first few and counting the rest.
-fn format_target_list(targets: &[&NodeSelector]) -> String {
-    let first: Vec<String> = targets.iter().take(MAX_LISTED_TARGETS).map(ToString::to_string).collect();
-    match targets.len().saturating_sub(MAX_LISTED_TARGETS) {
-        0 => format_list(&first, "and"),
-        more => format!("{} and {more} more (see `steerdns overrides`)", format_list(&first, "and")),
-    }
 }
 
 /// Maximum number of clusters listed in a message.
@@ -449,9 +376,19 @@ fn format_other_services(count: usize) -> String {
 /// `before`.
 fn describe_new_last_resorts(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let [old, new] = [before, after].map(find_last_resort_clusters);
+    let plan = &after.plan;
+    let blocked = plan.troubled_paths.iter().filter(|path| path.trouble == PathTrouble::Blocked);
+    let blocked = join_truncated(
+        blocked.map(|path| describe_troubled_path(path, &plan.inventory)),
+        MAX_LISTED_CLUSTERS,
+    );
+    let paths = if blocked.is_empty() { blocked } else { format!(" that they can reach ({blocked})") };
+
     let describe = |id: &ClusterId| {
-        let key = &after.plan.inventory.cluster(*id).key;
-        format!("{key} will serve clients although it is drained, because they have no other healthy cluster")
+        let key = &plan.inventory.cluster(*id).key;
+        format!(
+            "{key} will serve clients although it is drained, because they have no other healthy cluster{paths}"
+        )
     };
     new.difference(&old).take(MAX_LISTED_CLUSTERS).map(describe).collect()
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use crate::error::ReplySender;
 use crate::removal_guard::OperatorConfirmation;
-use steerdns_core::fleet::commit_history::PeerCommit;
+use steerdns_core::fleet::commit_history::FleetCommits;
 use steerdns_io::admin::requests::RollbackRequest;
 
 #[derive(Debug)]
@@ -16,11 +16,11 @@ pub(crate) enum GitSyncCommand {
     /// Fetch the repository, and reply with which commit is active and why. Without an operator confirmation,
     /// any fetch that started at or after the given time is sufficient.
     Fetch(Instant, OperatorConfirmation, ReplySender<FetchReport>),
-    /// Pin a commit, or resume following the branch. The list is empty if the request applies only to this server.
-    Rollback(RollbackRequest, Vec<PeerCommit>, ReplySender),
+    /// Pin a commit, or resume following the branch.
+    Rollback(RollbackRequest, FleetCommits, ReplySender),
     /// Resume following the branch because another member has, even if the newest commit is rejected here. Only the
     /// `confirmed` commit may be destructive.
-    FollowFleet { who: String, confirmed: Option<String>, reply: ReplySender },
+    FollowFleet { who: String, confirmed: Option<String>, rolled_back: Vec<Arc<str>>, reply: ReplySender },
     /// Stop the thread, because the server is shutting down.
     Shutdown,
 }

@@ -231,7 +231,7 @@ mod tests {
     use crate::config::initial_config::InitialConfig;
     use crate::config::load::make_loader;
     use crate::start::start_with_early_server;
-    use steerdns_io::load::load_without_geo_data;
+    use steerdns_io::load::ConfigLoader;
 
     const SERVER: &str = "listen = [\"127.0.0.1:0\"]\n";
     const ZONE: &str = "@ SOA ns1 ops 1 1h 15m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n";
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn early_server_does_not_start_if_another_server_uses_the_state_directory() {
         let (_directory, config_path) = write_test_config();
-        let (config, plan) = load_without_geo_data(&config_path).unwrap();
+        let (config, plan) = ConfigLoader::new(&config_path).load_without_geo_data().unwrap();
         fs::create_dir_all(&config.state).unwrap();
         let _other = UnixListener::bind(control::socket_path(&config.state)).unwrap();
         assert!(EarlyServer::try_start(config, plan, &Arc::default()).is_none());

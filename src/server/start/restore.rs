@@ -1,6 +1,7 @@
 //! The second phase of startup: combines the configuration with the state directory.
 
 use crate::alert_inputs::AlertInputs;
+use crate::backup::last_good;
 use crate::config::file_watcher::WatchedFiles;
 use crate::config::initial_config::InitialConfig;
 use crate::config::post_load::LastGoodSource;
@@ -246,6 +247,7 @@ fn restore_publisher(
         tracing::warn!(target: "steerdns::server::start", "{error}");
         Memberships::new()
     });
+    let previous_plan = last_good::load_replaced_plan(config);
 
     let now = Instant::now();
     let mut publisher = Publisher::with_stored_state(&Arc::new(plan), journal, memberships, &stored, now);
@@ -259,7 +261,7 @@ fn restore_publisher(
     if !lost.is_empty() {
         report_lost_overrides(stats, &config.state, &overrides, config.fleet.is_some());
     }
-    publisher.restore_overrides(overrides, now);
+    publisher.restore_overrides(overrides, previous_plan, now);
     stats.state.write_errors.record_success(OVERRIDES_FILE, now);
 
     match state::read_failbacks(&config.state, SystemTime::now()) {

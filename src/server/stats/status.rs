@@ -370,6 +370,7 @@ fn repository_status(state: &GitSyncState) -> status::RepositoryStatus {
         rejected: refused,
         pin,
         good_commits: good,
+        rolled_back: _,
     } = state.clone();
 
     status::RepositoryStatus {

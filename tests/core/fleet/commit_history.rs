@@ -154,3 +154,148 @@ fn history_is_limited_and_a_peer_that_is_even_further_behind_blocks_nothing() {
     assert_eq!(member.state.good_commits.len(), 20);
     assert_eq!(member.find_target(&[0]), Some(28));
 }
+
+/// A fleet whose members apply the latest rollback or resume as the server does, whenever they are up.
+struct RollbackFleet {
+    members: Vec<Member>,
+    is_up: Vec<bool>,
+    /// The newest commit that each member has fetched.
+    fetched: Vec<usize>,
+    newest: usize,
+    is_repository_reachable: bool,
+    /// The latest command: its pin or confirmed commit, and its list.
+    command: Option<(RollbackCommand, Vec<Arc<str>>)>,
+    has_applied_command: Vec<bool>,
+    /// The commits that a rollback has undone, unless an operator has asked for them since.
+    banned: BTreeSet<usize>,
+}
+
+#[derive(Clone, Copy)]
+enum RollbackCommand {
+    Pin(usize),
+    Resume(usize),
+}
+
+impl RollbackFleet {
+    fn issue(&mut self, author: usize, command: RollbackCommand) {
+        self.command = Some((command, self.members[author].state.rolled_back.clone()));
+        self.has_applied_command.fill(false);
+        self.has_applied_command[author] = true;
+    }
+
+    fn load_list(&mut self, index: usize) {
+        self.members[index].state.rolled_back =
+            self.command.iter().flat_map(|(_, list)| list.clone()).collect();
+    }
+
+    fn find_newest(&mut self, index: usize) -> Option<usize> {
+        if self.is_repository_reachable {
+            self.fetched[index] = self.newest;
+            return Some(self.newest);
+        }
+        let cached = self.fetched[index];
+        self.members[index].state.may_resume_with_cached(&commit_id(cached)).then_some(cached)
+    }
+
+    fn roll_back(&mut self, index: usize, named: Option<usize>) {
+        self.load_list(index);
+        let connected = self.members.iter().zip(&self.is_up).filter(|(_, is_up)| **is_up);
+        let commits: Vec<usize> = connected.map(|(member, _)| member.active()).collect();
+        let Some(target) = named.or_else(|| self.members[index].find_target(&commits)) else { return };
+        assert!(named.is_some() || !self.banned.contains(&target), "a rollback chose commit {target}");
+
+        self.banned.remove(&target);
+        self.banned.extend(commits.iter().filter(|commit| **commit > target));
+        let peers =
+            Vec::from_iter(commits.iter().map(|id| PeerCommit { member: "peer".into(), id: commit_id(*id) }));
+        self.members[index].pin(target);
+        self.members[index].state.record_rollback(&peers, is_descendant);
+        self.issue(index, RollbackCommand::Pin(target));
+    }
+
+    fn resume(&mut self, index: usize) {
+        self.load_list(index);
+        let Some(newest) = self.find_newest(index) else { return };
+        if self.is_repository_reachable {
+            self.banned.remove(&newest);
+        }
+        assert!(!self.banned.contains(&newest), "a resume chose commit {newest}");
+
+        self.members[index].follow(newest);
+        self.members[index].state.record_resume();
+        self.issue(index, RollbackCommand::Resume(newest));
+    }
+
+    fn apply_command(&mut self, index: usize) {
+        self.has_applied_command[index] = true;
+        self.load_list(index);
+        match self.command.as_ref().map(|(command, _)| *command) {
+            None => {}
+            Some(RollbackCommand::Pin(commit)) => self.members[index].pin(commit),
+            Some(RollbackCommand::Resume(confirmed)) => {
+                let state = &self.members[index].state;
+                let is_banned = self.banned.contains(&self.members[index].active());
+                assert!(
+                    !is_banned || state.is_pinned_or_rolled_back(),
+                    "commit {confirmed} would need a confirmation"
+                );
+
+                self.members[index].state.pin = None;
+                if let Some(newest) = self.find_newest(index) {
+                    assert!(!self.banned.contains(&newest), "a peer's resume activated commit {newest}");
+                    self.members[index].follow(newest);
+                }
+            }
+        }
+    }
+
+    fn step(&mut self, rng: &mut SeededRng) {
+        let index = rng.next_below(self.members.len());
+        let is_pinned = self.members[index].state.pin.is_some();
+        match rng.next_below(12) {
+            0 | 1 => self.newest += 1,
+            2 => self.is_repository_reachable = rng.next_bool(60),
+            3 | 4 => self.is_up[index] = rng.next_bool(60),
+            _ if !self.is_up[index] => {}
+            5 | 6 => self.roll_back(index, None),
+            7 => self.roll_back(index, Some(rng.next_below(self.fetched[index] + 1))),
+            8 | 9 if is_pinned => self.resume(index),
+            _ if self.is_repository_reachable => {
+                self.fetched[index] = self.newest;
+                if !is_pinned {
+                    // A resume with an older cached commit leaves the branch's newest to the next fetch.
+                    self.banned.remove(&self.newest);
+                    self.members[index].follow(self.newest);
+                }
+            }
+            _ => {}
+        }
+
+        for index in 0..self.members.len() {
+            if self.is_up[index] && !self.has_applied_command[index] {
+                self.apply_command(index);
+            }
+        }
+    }
+}
+
+#[test]
+fn member_that_missed_a_rollback_does_not_bring_its_commit_back() {
+    for seed in 0..quick_or_full(500, 5000) {
+        println!("seed {seed}");
+        let mut rng = SeededRng::new(seed);
+        let mut fleet = RollbackFleet {
+            members: (0..3).map(|_| Member::start(&[0])).collect(),
+            is_up: vec![true; 3],
+            fetched: vec![0; 3],
+            newest: 0,
+            is_repository_reachable: true,
+            command: None,
+            has_applied_command: vec![true; 3],
+            banned: BTreeSet::new(),
+        };
+        while fleet.newest < 19 {
+            fleet.step(&mut rng);
+        }
+    }
+}

@@ -185,3 +185,30 @@ fn page_points_to_a_shared_cause_only_if_most_nodes_respond() {
     fail(&mut sim, "all", "connect", 3);
     assert!(!has_hint(&sim));
 }
+
+#[test]
+fn nodes_of_another_service_do_not_change_the_answers() {
+    let nodes: String = (31..39).map(|host| format!("node.edge-{host} = ['192.0.2.{host}']\n")).collect();
+    let mut files = config_files(&format!(
+        "check.web = {{ kind = 'http' }}\ncheck.other = {{ kind = 'http', port = 8080 }}\n\
+         [cluster.sin]\nplace = 'sin'\ncheck = 'web'\nnode = {{ sin-1 = ['192.0.2.11'], sin-2 = ['192.0.2.12'], \
+         sin-3 = ['192.0.2.13'], sin-4 = ['192.0.2.14'] }}\n\
+         [cluster.fra]\nplace = 'fra'\ncheck = 'other'\nnode.fra-1 = ['192.0.2.21']\n\
+         [cluster.edge]\nplace = 'sin'\ncheck = 'web'\n{nodes}"
+    ));
+    files.insert(
+        "zones/live.example.com.toml",
+        "expose = 'clusters'\n[service.vod]\nclusters = ['edge']\n\
+         [service.play]\nclusters = ['sin', 'fra']\nbackup = 'backup'\nrule = [{ prefer = ['sin'] }]\n",
+    );
+    let mut sim = SimServer::start(&files).unwrap();
+    sim.bring_all_up();
+    fail(&mut sim, "fra", "404", 5);
+    fail(&mut sim, "sin", "request", 5);
+    fail(&mut sim, "edge", "404", 5);
+    assert_eq!(answer(&sim).len(), 4);
+
+    fail(&mut sim, "sin", "connect", 5);
+    fail(&mut sim, "sin/sin-1", "404", 5);
+    assert_eq!(answer(&sim), ["192.0.2.11"], "clusters with different checks are still compared");
+}

@@ -137,13 +137,13 @@ fn nodes_can_be_stopped_after_the_longest_ttl_of_their_own_services() {
         let mut fixture = DrainFixture::new(&format!("{}{ingest}{elsewhere}", play("edge", 20)));
         let expected = DrainProgress {
             cache_time_s: 137,
-            caches_expire: "2027-01-15T08:02:17.000Z".into(),
-            caches_expire_in_s: 137,
+            caches_expire: "2027-01-15T08:02:18.000Z".into(),
+            caches_expire_in_s: 138,
             browser_caches_expire_in_s: 197,
             ..DrainProgress::default()
         };
         assert_eq!(fixture.set_override(action, "sin"), expected);
-        fixture.assert_safe_without_browsers_after(137);
+        fixture.assert_safe_without_browsers_after(138);
         assert_eq!(fixture.advance(60).caches_expire, expected.caches_expire);
     }
 }
@@ -153,8 +153,8 @@ fn drain_waits_until_browsers_have_dropped_the_last_answer() {
     for (action, target) in [("drain", "sin"), ("drain", "sin/sin-1"), ("hold-down", "sin")] {
         let mut fixture = DrainFixture::new(&play("edge", 5));
         assert!(!fixture.set_override(action, target).safe_except_for_browsers);
-        assert!(fixture.advance(5).safe_except_for_browsers);
-        fixture.assert_safe_after(60);
+        assert!(fixture.advance(6).safe_except_for_browsers);
+        fixture.assert_safe_after(59);
     }
 }
 
@@ -165,7 +165,7 @@ fn only_services_that_browsers_cannot_use_skip_the_wait_for_them() {
                   [check.ingest]\nkind = \"all\"\nof = [\"ping\", \"rtmp\"]\n\
                   [check.both]\nkind = \"all\"\nof = [\"edge\", \"rtmp\"]\n";
     let elsewhere = service("vod", r#"["fra", "lhr"]"#, "edge", 5);
-    for (check, seconds) in [("rtmp", 5), ("port", 5), ("ingest", 5), ("ping", 65), ("both", 65)] {
+    for (check, seconds) in [("rtmp", 6), ("port", 6), ("ingest", 6), ("ping", 65), ("both", 65)] {
         let mut fixture = DrainFixture::with_checks(checks, &format!("{}{elsewhere}", play(check, 5)));
         fixture.set_override("drain", "sin");
         fixture.assert_safe_after(seconds);
@@ -207,8 +207,8 @@ fn scheduled_drain_counts_from_its_start() {
     let mut fixture = DrainFixture::new(&play("edge", 20));
     fixture.sim.schedule_override("drain", "sin", Some(Duration::from_secs(3600)), None).unwrap();
     let scheduled = fixture.advance(0);
-    assert_eq!((scheduled.caches_expire_in_s, scheduled.in_rotation.len()), (3620, 0));
-    fixture.assert_safe_without_browsers_after(3620);
+    assert_eq!((scheduled.caches_expire_in_s, scheduled.in_rotation.len()), (3621, 0));
+    fixture.assert_safe_without_browsers_after(3621);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn reload_with_a_shorter_ttl_does_not_shorten_the_wait() {
     let mut fixture = DrainFixture::new(&play("edge", 300));
     fixture.set_override("drain", "sin");
     fixture.sim.reload(&files_with_zone(&play("edge", 20))).unwrap();
-    fixture.assert_safe_without_browsers_after(300);
+    fixture.assert_safe_without_browsers_after(301);
     assert_eq!(fixture.sim.snapshot.plan.services[0].ttl_secs, 20);
 }
 
@@ -227,7 +227,9 @@ fn content_steering_extends_the_wait_only_if_it_keeps_players_on_the_nodes() {
         let (drain_time, manifest_ttl) = (Duration::from_secs(300), Duration::from_secs(10));
         fixture.steering = Some(SteeringDrainTiming { drain_time, manifest_ttl, has_node_pathways });
         let progress = fixture.set_override(action, target);
-        fixture.assert_safe_without_browsers_after(progress.cache_time_s);
+        fixture.assert_safe_without_browsers_after(
+            progress.cache_time_s + u64::from(!progress.content_steering),
+        );
         progress.cache_time_s
     };
     let expose = "expose = { names = \"nodes\", check = \"edge\", ttl = \"20s\" }";
@@ -247,7 +249,7 @@ fn wait_for_a_last_resort_starts_when_another_cluster_recovers() {
     assert!(!fixture.advance(25).safe_except_for_browsers);
     fixture.sim.bring_up(&fra);
     assert!(fixture.advance(0).in_rotation.is_empty());
-    fixture.assert_safe_without_browsers_after(20);
+    fixture.assert_safe_without_browsers_after(21);
 }
 
 #[test]
@@ -267,7 +269,7 @@ fn wait_starts_when_the_last_nameserver_has_the_override() {
     assert_eq!((pending.safe_except_for_browsers, pending.pending_servers.len()), (false, 1));
     fixture.pending_servers.clear();
     fixture.advance(0);
-    fixture.assert_safe_without_browsers_after(20);
+    fixture.assert_safe_without_browsers_after(21);
 }
 
 #[test]
@@ -299,7 +301,7 @@ fn wait_starts_again_after_a_restart() {
     assert!(!fixture.advance(25).in_rotation.is_empty());
     fixture.sim.bring_up(&fra);
     fixture.tracker = DrainTracker::new(fixture.sim.now);
-    fixture.assert_safe_without_browsers_after(20);
+    fixture.assert_safe_without_browsers_after(21);
 }
 
 #[test]
@@ -319,5 +321,43 @@ fn count_of_zero_must_be_read_after_caches_have_expired() {
     fixture.report_clients("sin", Some(0));
     fixture.set_override("drain", "sin");
     // The TTL, the check's interval and timeout, and a second to publish the count.
-    fixture.assert_safe_without_browsers_after(20 + 1 + 2 + 1);
+    fixture.assert_safe_without_browsers_after(21 + 1 + 2 + 1);
+}
+
+#[test]
+fn drain_waits_for_the_answers_of_an_earlier_configuration() {
+    let without_sin = service("play", r#"["fra"]"#, "edge", 20);
+    // The edit, the seconds until the drain, and until resolvers have dropped the nodes.
+    for (edited, delay_secs, expected_secs) in [
+        (&without_sin, 0, 301),
+        (&without_sin, 100, 201),
+        (&play("edge", 20), 0, 301),
+        (&play("edge", 20), 290, 21),
+    ] {
+        for is_restart in [false, true] {
+            let mut fixture = DrainFixture::new(&play("edge", 300));
+            if is_restart {
+                let earlier = std::mem::replace(&mut fixture, DrainFixture::new(edited));
+                fixture.sim.continue_from(&earlier.sim);
+            } else {
+                fixture.sim.reload(&files_with_zone(edited)).unwrap();
+            }
+
+            fixture.sim.advance(Duration::from_secs(delay_secs));
+            fixture.set_override("drain", "sin");
+            fixture.assert_safe_without_browsers_after(expected_secs);
+        }
+    }
+}
+
+#[test]
+fn earlier_configuration_delays_no_drain_whose_answers_have_expired() {
+    let mut fixture = DrainFixture::new(&play("edge", 300));
+    assert!(fixture.set_override("drain", "lhr").safe_to_stop, "no service has used lhr");
+
+    let mut fixture = DrainFixture::new(&play("edge", 300));
+    fixture.set_override("drain", "sin");
+    assert!(fixture.advance(400).safe_to_stop);
+    fixture.sim.reload(&files_with_zone(&service("play", r#"["fra"]"#, "edge", 20))).unwrap();
+    assert!(fixture.advance(1).safe_to_stop);
 }

@@ -346,6 +346,21 @@ fn reload_keeps_a_machine_drained_if_a_restart_does() {
 }
 
 #[test]
+fn restart_with_the_previous_configuration_follows_an_edit_like_a_reload() {
+    for_each_drain_and_edit(|mut server, edited, case| {
+        let mut restarted = SimServer::from_plan(Arc::clone(edited));
+        restarted.continue_from(&server);
+        restarted.bring_all_up();
+        restarted.advance(Duration::from_secs(60));
+
+        reload_healthy(&mut server, edited);
+        for service in SERVICES {
+            assert_eq!(answers(&restarted, service), answers(&server, service), "{case}");
+        }
+    });
+}
+
+#[test]
 fn restart_with_unchanged_files_changes_no_answer() {
     for_each_drain_and_edit(|mut server, edited, case| {
         reload_healthy(&mut server, edited);

@@ -342,3 +342,41 @@ fn explain_calls_a_cluster_starting_unless_an_override_withdraws_it() {
     sim.apply_override("hold-down", "sin", None).unwrap();
     assert!(explain(&sim).to_string().contains("withdrawn"));
 }
+
+#[test]
+fn first_ipv6_address_of_a_service_may_boot_without_an_outage() {
+    let mut files = config_files("");
+    let clusters = "check.edge = { kind = 'tcp', port = 80 }\n[cluster.sin]\nplace = 'sin'\ncheck = 'edge'\n\
+                    inventory = { file = 'sin.json', networks = ['192.0.2.0/24', '2001:db8::/64'], max = 10 }\n\
+                    [cluster.fra]\nplace = 'fra'\ncheck = 'edge'\nnode.fra-1 = ['198.51.100.21']\n[policy.main]\n";
+    files.insert("zones/clusters.toml", clusters);
+    files.append("zones/x.test.toml", "ipv6 = 'far'\n");
+    let list = |sim: &mut SimServer, ip: &str| {
+        let entries = [InventoryEntry::new(ip.parse().unwrap(), None)];
+        let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
+        sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
+        let mut targets = sim.select_targets("sin", None).into_iter();
+        targets.find(|target| target.spec.format_address() == ip).unwrap()
+    };
+    let is_all_down = |sim: &SimServer| alert_kinds(sim).contains(&AlertKind::AllDown);
+
+    for does_boot in [false, true] {
+        let mut sim = SimServer::start(&files).unwrap();
+        sim.bring_all_up();
+        sim.advance(Duration::from_secs(2));
+        let first = list(&mut sim, "2001:db8::1");
+        sim.bring_down(&first);
+        sim.advance(Duration::from_secs(290));
+        assert!(!is_all_down(&sim));
+
+        if does_boot {
+            sim.bring_up(&first);
+            let replacement = list(&mut sim, "2001:db8::2");
+            sim.bring_down(&first);
+            sim.bring_down(&replacement);
+        } else {
+            sim.advance(Duration::from_secs(11));
+        }
+        assert!(is_all_down(&sim), "{does_boot}");
+    }
+}

@@ -9,7 +9,7 @@ use steerdns_core::base::time::{format_display_time, format_rfc3339};
 use steerdns_io::clock::unix_now;
 
 use crate::support::fixture::{
-    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, fetch_status, play_query, resolve_play,
+    SERVER_TOML, SERVICES_TOML, SINGAPORE, ServerFixture, ZONE_TEXT, fetch_status, play_query, resolve_play,
     wait_for_verdict,
 };
 use crate::support::mock_webhook::MockWebhook;
@@ -625,4 +625,56 @@ fn invalid_commands_are_reported_and_change_nothing() {
     let offline = run_steerdns(&["drain", "sin", "--why", "a test"], &fixture.config_path());
     assert_eq!(offline.status.code(), Some(1));
     assert!(stderr_text(&offline).contains("cannot connect to"), "{}", stderr_text(&offline));
+}
+
+#[test]
+fn clear_ends_one_override_of_a_target_in_any_letter_case() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let tonight = format_rfc3339(unix_now() + Duration::from_secs(36_000));
+    for scope in [&[][..], &["--local"]] {
+        let run = |args: &[&str]| server.cli_stdout(&[args, scope, &BY_ANA].concat());
+        run(&["drain", "sin", "--at", &tonight]);
+        run(&["drain", "SIN"]);
+        run(&["drain", "Sin"]);
+        assert_eq!(server.cli_stdout(&["overrides"]).lines().count(), 2);
+
+        let reply = run(&["clear", "sIN"]);
+        assert!(reply.contains("health checks apply again\nsin: kept the `drain` override"), "{reply}");
+        assert_eq!(resolve_play(&server, SINGAPORE), SINGAPORE_ADDRESSES);
+        assert!(run(&["clear", "sin"]).starts_with("sin: canceled"));
+    }
+
+    server.cli_stdout(&[&["drain", "sin", "--at", &tonight], &BY_ANA[..]].concat());
+    server.cli_stdout(&["clear", "sin", "--wait"]);
+    assert!(server.cli_stdout(&["overrides"]).contains("starts at"));
+}
+
+#[test]
+fn reply_names_the_other_nameservers_if_there_is_no_fleet() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.zone", &format!("{ZONE_TEXT}@ NS ns2.example.net.\n"));
+    let server = fixture.start_warm_server();
+    for command in ["drain", "clear"] {
+        let reply = server.cli_stdout(&[&[command, "sin-1"], &BY_ANA[..]].concat());
+        let last = reply.lines().last().unwrap();
+        assert!(
+            last.starts_with("applied only on this nameserver") && last.contains("ns2.example.net"),
+            "{reply}"
+        );
+    }
+}
+
+#[test]
+fn restart_remembers_the_answers_of_the_previous_configuration() {
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("ttl = \"5s\"", "ttl = '200s'"));
+    let server = fixture.start_warm_server();
+    wait_until("the configuration is saved", || fixture.path("state/last-good.tar").exists());
+    drop(server);
+
+    fixture.write_file("zones/live.example.com.toml", SERVICES_TOML);
+    let server = fixture.start_warm_server();
+    server.cli_stdout(&[&["drain", "sin-1"], &BY_ANA[..]].concat());
+    assert!(fetch_status(&server)["overrides"][0]["progress"]["cache_time_s"].as_u64().unwrap() > 100);
 }

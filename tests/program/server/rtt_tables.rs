@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-use crate::learn::{fixture_with_rtt_table, run_learn};
+use crate::learn::{fixture_with_rtt_table, rtt_log_lines, run_learn};
 use crate::support::fixture::{GERMANY, SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play};
 use crate::support::server_process::{ServerProcess, combined_output, run_steerdns, wait_until};
 
@@ -71,6 +72,20 @@ fn learned_table_that_fails_an_expectation_blocks_no_other_change() {
     drop(server);
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, GERMANY), FRANKFURT, "a restart moves nobody");
+
+    // Blocked and slow paths are not held back, whether or not the last good table has their rows.
+    for (trouble, is_moved) in [
+        ("DE,fra,10170,,,timeout\nDE,sin,10,,,\n", true),
+        (moving_rows, false),
+        ("DE,fra,170,,,\nDE,sin,10,,,\n11.16.1.0/24,fra,10010,,,timeout\n", true),
+        ("DE,fra,170,,,\nDE,sin,10,,,\n11.16.1.0/24,fra,410,,,400\n11.16.1.0/24,sin,170,,,\n", true),
+        (moving_rows, false),
+    ] {
+        write_table(&fixture, LEARNED, trouble);
+        server.cli_stdout(&["reload"]);
+        assert_eq!(resolve_play(&server, GERMANY) != FRANKFURT, is_moved, "{trouble}");
+        assert_ne!(fetch_status(&server)["unusable"], Value::Array(Vec::new()));
+    }
 
     write_table(&fixture, LEARNED, USUAL_ROWS);
     assert!(server.run_cli(&["reload"]).status.success());
@@ -190,4 +205,25 @@ fn blocked_path_reaches_the_log_the_gauge_and_the_report_and_table_reloads_share
             && report.contains("reloaded (5 times")
     });
     assert!(server.admin_get("/").contains("(and 3 earlier tables)"));
+}
+
+#[test]
+fn learned_table_is_written_without_a_standard_error_and_is_unusable_if_cut_short() {
+    let fixture = fixture_with_rtt_table();
+    fixture.write_file("rtt.log", &rtt_log_lines(0).concat());
+    for (log, expected_code) in [("missing.log", 1), ("rtt.log", 0)] {
+        let (_, closed_pipe) = std::io::pipe().unwrap();
+        let mut learn = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+        learn.args(["learn", "--output", "rtt.csv", log]).current_dir(fixture.path("")).stderr(closed_pipe);
+        assert_eq!(learn.status().unwrap().code(), Some(expected_code));
+    }
+
+    let table = fs::read_to_string(fixture.path("rtt.csv")).unwrap();
+    let rows_end = table.find("# end of table").unwrap();
+    let is_cut_short = |text: &str| {
+        fixture.write_file("rtt.csv", text);
+        check_strictly(&fixture).1.contains("was cut short")
+    };
+    assert!(is_cut_short(&table[..rows_end]) && is_cut_short(&table[..rows_end - 4]));
+    assert!(!is_cut_short(table.trim_end()) && !is_cut_short(&table.replace('\n', ",\r\n")));
 }

@@ -1,5 +1,6 @@
 //! Shows on a terminal how much of the access logs has been read.
 
+use crate::cli::print_stderr;
 use std::io::{self, IsTerminal, Read};
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,7 @@ impl LogProgress {
 impl Drop for LogProgress {
     fn drop(&mut self) {
         if self.is_visible {
-            eprint!("{ERASE_LINE}");
+            print_stderr(ERASE_LINE);
         }
     }
 }
@@ -63,7 +64,7 @@ impl Read for ProgressReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.log.read(buffer)?;
         if let Some(line) = self.progress.advance(length, Instant::now()) {
-            eprint!("{ERASE_LINE}{line}");
+            print_stderr(format_args!("{ERASE_LINE}{line}"));
             self.progress.is_visible = true;
         }
         Ok(length)

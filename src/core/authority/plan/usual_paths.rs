@@ -6,15 +6,14 @@ use super::input::PlanInput;
 use super::router::{MapSpec, build_maps};
 use super::{Plan, RoutingMap, ServiceRoute, UnmappedPlan};
 use crate::steering::address_weights::LocatedRangesCache;
+use crate::steering::path_trouble::remove_trouble;
 use crate::topology::geo::location_table::LocationTable;
 
 impl Plan {
     /// Returns a copy in which `routes` rank the clusters by their usual RTTs. Compiles their maps again.
     pub(crate) fn with_usual_paths(&self, routes: &[&ServiceRoute], locations: &LocationTable) -> Plan {
         let mut policies = self.policies.clone();
-        for row in policies.iter_mut().flat_map(|policy| &mut policy.rtt_rows) {
-            row.trouble = None;
-        }
+        policies.iter_mut().for_each(|policy| remove_trouble(&mut policy.rtt_rows));
 
         let mut specs = Vec::new();
         for route in routes {

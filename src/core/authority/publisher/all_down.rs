@@ -28,7 +28,7 @@ impl Publisher {
             self.update_own_nodes_down(index, now);
 
             let group = &self.plan.groups[index];
-            let is_down = self.has_outage(index);
+            let is_down = self.has_outage(index, now);
             if group.cname_group.is_some() || self.all_down[index] == is_down {
                 continue;
             }
@@ -46,13 +46,13 @@ impl Publisher {
 
     /// Completes `snapshot`, whose answers determine the clients of the groups after a CNAME. Their outages are only
     /// reported, because the CNAME's group decides how the clients return.
-    pub(super) fn update_all_down_after_cname(&mut self, snapshot: &mut Snapshot) {
+    pub(super) fn update_all_down_after_cname(&mut self, snapshot: &mut Snapshot, now: Instant) {
         for index in 0..self.plan.groups.len() {
             if self.plan.groups[index].cname_group.is_none() {
                 continue;
             }
 
-            let is_down = self.has_outage(index) && is_outage_reported(snapshot, index);
+            let is_down = self.has_outage(index, now) && is_outage_reported(snapshot, index);
             if self.all_down[index] != is_down {
                 self.record_all_down(index, is_down);
                 snapshot.all_down[index] = is_down;
@@ -62,13 +62,38 @@ impl Publisher {
 
     /// Without saved state, nodes from an inventory are out of rotation until their first probes. That neither starts
     /// an outage nor ends one.
-    fn has_outage(&self, index: usize) -> bool {
+    fn has_outage(&self, index: usize, now: Instant) -> bool {
         let group = &self.plan.groups[index];
         let is_starting = |id: &ClusterId| {
             self.is_awaiting_first_list(*id) || !self.pools[*id].pool(group.kind).starting.is_empty()
         };
         let is_undecided = self.warmup_deadline.is_some() && group.candidates.iter().any(is_starting);
-        (!is_undecided || self.all_down[index]) && is_group_down(&self.plan, group, &self.pools)
+        (!is_undecided || self.all_down[index]) && self.is_group_down(group, &self.pools, now)
+    }
+
+    /// Returns whether every candidate cluster is down or has no address that may be served. Services with IPv4
+    /// addresses are not down for IPv6 just because their inventories list no IPv6 address, or only the first, booting ones.
+    pub(super) fn is_group_down(
+        &self,
+        group: &ServiceGroup,
+        pools: &[Arc<ClusterPools>],
+        now: Instant,
+    ) -> bool {
+        if group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind)) {
+            return false;
+        }
+
+        let plan = &self.plan;
+        let lacks_ipv6 = |id: &ClusterId| {
+            !plan.inventory.cluster(*id).has_family(IpFamily::V6) || self.is_first_boot(*id, group.kind, now)
+        };
+        let is_unused_ipv6 = plan.pool_kinds[usize::from(group.kind)].family == IpFamily::V6
+            && group.candidates.iter().all(lacks_ipv6)
+            && plan
+                .routes
+                .iter()
+                .any(|route| route.service == group.services[0] && route.family == IpFamily::V4);
+        !is_unused_ipv6
     }
 
     fn record_all_down(&mut self, index: usize, is_down: bool) {
@@ -191,20 +216,6 @@ impl Publisher {
                 .collect(),
         }
     }
-}
-
-/// Returns whether every candidate cluster is down or has no address that may be served. Services with IPv4
-/// addresses are not down for IPv6 just because their inventories list no IPv6 address.
-pub(super) fn is_group_down(plan: &Plan, group: &ServiceGroup, pools: &[Arc<ClusterPools>]) -> bool {
-    let is_unused_ipv6 = || {
-        plan.pool_kinds[usize::from(group.kind)].family == IpFamily::V6
-            && !group.candidates.iter().any(|id| plan.inventory.cluster(*id).has_family(IpFamily::V6))
-            && plan
-                .routes
-                .iter()
-                .any(|route| route.service == group.services[0] && route.family == IpFamily::V4)
-    };
-    !group.candidates.iter().any(|id| is_alive(&pools[*id], group.kind)) && !is_unused_ipv6()
 }
 
 /// Returns `false` while a CDN has all clients of a group, unless it has them because the CNAME's group is down too.

@@ -55,6 +55,9 @@ impl Publisher {
         self.zone_versions = versions;
         self.commit.clone_from(&plan.settings.commit);
         self.signing = Arc::clone(&plan.signing);
+        if !Arc::ptr_eq(&self.plan, &plan) {
+            Arc::make_mut(&mut self.earlier_answers).record_replacement(&self.plan, &plan, now);
+        }
         self.transfer_pool_state(&plan);
         self.install_topology(plan, health, now);
         self.prune_memberships();

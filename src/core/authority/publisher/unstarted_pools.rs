@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::Publisher;
-use crate::authority::snapshot::inventories::{PoolKey, UnstartedPool};
+use crate::authority::snapshot::inventories::{BOOT_TIME_MAX, PoolKey, UnstartedPool};
 use crate::authority::snapshot::{ClusterPools, TargetState};
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::IpFamily;
+use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// The pools of the clusters that have an inventory. A pool that is neither up nor has starting nodes is absent.
 #[derive(Debug, Default)]
@@ -18,6 +18,15 @@ pub(super) struct PoolStartStates(BTreeMap<PoolKey, PoolStartState>);
 enum PoolStartState {
     Up,
     Unstarted(UnstartedPool),
+}
+
+impl PoolStartState {
+    fn first_boot_end(self) -> Option<Instant> {
+        match self {
+            PoolStartState::Unstarted(UnstartedPool { since, was_up: false }) => Some(since + BOOT_TIME_MAX),
+            PoolStartState::Up | PoolStartState::Unstarted(_) => None,
+        }
+    }
 }
 
 impl PoolStartStates {
@@ -35,7 +44,8 @@ impl Publisher {
     pub(super) fn update_unstarted_pools(&mut self, now: Instant) {
         let plan = &*self.plan;
         let mut states = BTreeMap::new();
-        for (cluster, pools) in plan.inventory.clusters.iter().zip(&self.pools) {
+        for (id, pools) in plan.inventory.ids().zip(&self.pools) {
+            let cluster = plan.inventory.cluster(id);
             if cluster.discovery.is_none() {
                 continue;
             }
@@ -56,9 +66,28 @@ impl Publisher {
                     }
                 };
                 states.insert(key, state);
+
+                if let Some(boot_end) = state.first_boot_end().filter(|end| now < *end) {
+                    self.next_steps
+                        .entry(id)
+                        .and_modify(|step| *step = boot_end.min(*step))
+                        .or_insert(boot_end);
+                }
             }
         }
         self.memberships.start_states = PoolStartStates(states);
+    }
+
+    /// Returns whether all members of a pool that has never been up are starting, and still have time for it.
+    pub(super) fn is_first_boot(&self, id: ClusterId, kind: u16, now: Instant) -> bool {
+        let cluster = self.plan.inventory.cluster(id);
+        let pool_kind = &self.plan.pool_kinds[usize::from(kind)];
+        let Some(check) = pool_kind.effective_check(cluster) else { return false };
+
+        let key = (cluster.key.clone(), self.plan.check(check).key.clone(), pool_kind.family);
+        let boot_end = self.memberships.start_states.0.get(&key).and_then(|state| state.first_boot_end());
+        boot_end.is_some_and(|end| now < end)
+            && self.pools[id].pool(kind).starting.iter().count() == cluster.members(pool_kind.family).count()
     }
 }
 

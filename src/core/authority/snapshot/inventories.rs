@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::health::overrides::RuntimeOverride;
 use crate::topology::cluster::IpFamily;
+
+/// How long the nodes of a cluster that starts from zero may take to boot.
+pub(crate) const BOOT_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// What readiness, alerts, evictions and the fleet need to know about the inventories.
 #[derive(Clone, Debug, Default)]

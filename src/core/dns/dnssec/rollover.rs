@@ -347,10 +347,17 @@ pub fn advance_rollovers(
     keep_trusted_keys(zone_keys, origin, parent, now);
     let replaced = collect_replaced_keys(zone_keys, origin, parent, now);
 
+    // If the first response already has the DS record of a newer key, the TTL of the earlier RRset is unknown.
+    let mut ksks =
+        zone_keys.iter().filter(|entry| entry.key.public_key().is_ksk() && !is_deleted(&entry.times, now));
+    let has_newer_ds = ksks.next().is_some()
+        && ksks.any(|entry| parent.has_ds_on_any_server(origin, entry.key.public_key()));
+    let assumed_ttl_secs = if has_newer_ds || !replaced.is_empty() { DEFAULT_DS_TTL_SECS } else { 0 };
+    let cached = cached.get_or_insert(CachedDs { ttl_secs: assumed_ttl_secs, expires_at: 0 });
+
     if replaced.is_empty() {
-        cached.get_or_insert_default().record_ttl(parent.ttl_secs, now);
+        cached.record_ttl(parent.ttl_secs, now);
     } else {
-        let cached = cached.get_or_insert(CachedDs { ttl_secs: DEFAULT_DS_TTL_SECS, expires_at: 0 });
         cached.record_ttl(0, now);
         for index in replaced {
             schedule_removal(&mut zone_keys[index].times, parent, cached.expires_at, now);

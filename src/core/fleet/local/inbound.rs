@@ -179,6 +179,16 @@ impl LocalMember {
         commands.any(|command| matches!(command, FleetCommand::Commit { pin: Some(_), .. }))
     }
 
+    /// Returns the list in the fleet's latest rollback or resume.
+    pub fn rolled_back_commits(&self) -> Vec<Arc<str>> {
+        let mut commands = self.commands.commands().map(|signed| &signed.envelope.command);
+        let list = commands.find_map(|command| match command {
+            FleetCommand::Commit { rolled_back, .. } => Some(rolled_back.clone()),
+            _ => None,
+        });
+        list.unwrap_or_default()
+    }
+
     /// Returns whether a stored rollback or resume took effect before the restart, so that a different pin is a later,
     /// local one. `pinned_since` is the Unix time of the current pin.
     pub fn has_applied_rollback(&self, envelope: &CommandEnvelope, pinned_since: Option<Duration>) -> bool {
@@ -257,7 +267,7 @@ impl LocalMember {
                 )))
             }
             FleetCommand::Commit { pin: Some(pin), .. } => Ok(CommandEffect::PinCommit(pin.clone())),
-            FleetCommand::Commit { pin: None, confirmed } => {
+            FleetCommand::Commit { pin: None, confirmed, .. } => {
                 Ok(CommandEffect::FollowBranch(confirmed.clone()))
             }
             FleetCommand::Removed { .. } => Ok(CommandEffect::MemberRemoved),

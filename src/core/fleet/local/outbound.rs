@@ -92,7 +92,7 @@ impl LocalMember {
                 };
                 runtime.stamp.iter().map(issue).collect()
             }
-            OverrideChange::Clear(_, ClearScope::Local) => Vec::new(),
+            OverrideChange::Clear(_, ClearScope::Local(_)) => Vec::new(),
             OverrideChange::Clear(target, scope) => {
                 let last_start_ms =
                     if let ClearScope::StartedBy(unix_ms) = scope { *unix_ms } else { u64::MAX };

@@ -14,8 +14,8 @@ pub enum OverrideChange {
 /// Which overrides of a target to clear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClearScope {
-    /// Overrides that apply only to this nameserver.
-    Local,
+    /// Overrides that apply only to this nameserver, except those that start after this Unix time, in milliseconds.
+    Local(u64),
     /// The fleet override scheduled for this Unix time, in milliseconds. `None` selects the one that took
     /// effect immediately.
     Fleet(Option<u64>),
@@ -55,12 +55,23 @@ impl ClearScope {
     /// Does not compare which nodes the overrides select.
     pub fn includes(self, identity: OverrideIdentity<'_>) -> bool {
         match self {
-            ClearScope::Local => !identity.is_fleet_wide,
+            ClearScope::Local(unix_ms) => {
+                !identity.is_fleet_wide && ClearScope::StartedBy(unix_ms).includes(identity)
+            }
             ClearScope::Fleet(start_unix_ms) => {
                 identity.is_fleet_wide && identity.start_unix_ms == start_unix_ms
             }
             ClearScope::StartedBy(unix_ms) => identity.start_unix_ms.is_none_or(|start| start <= unix_ms),
             ClearScope::All => true,
+        }
+    }
+
+    /// Excludes the overrides that start after this Unix time, in milliseconds.
+    pub fn started_by(self, unix_ms: u64) -> ClearScope {
+        match self {
+            ClearScope::Local(_) => ClearScope::Local(unix_ms),
+            ClearScope::All => ClearScope::StartedBy(unix_ms),
+            ClearScope::Fleet(_) | ClearScope::StartedBy(_) => self,
         }
     }
 

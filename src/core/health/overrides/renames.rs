@@ -2,7 +2,7 @@
 //! their region.
 //!
 //! The override keeps its target, which identifies it in the fleet and in `steerdns clear`. A reload compares the two
-//! configurations. After a restart, or for a peer's command, only the override's addresses are known.
+//! configurations, and so does a start that finds the last good one. Otherwise, as for a peer's command, only the override's addresses are known.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
@@ -384,6 +384,16 @@ impl OverrideStore {
         let edit = InventoryEdit::new(old, new);
         let active: Vec<_> = self.active_overrides().cloned().collect();
         self.update_coverage(|runtime| runtime.follow_edit(&edit, &active))
+    }
+
+    /// Like [`OverrideStore::follow_edit`], but `old` may be older than the configuration that an override last followed.
+    pub(crate) fn follow_offline_edit(&mut self, old: &Inventory, new: &Inventory) -> bool {
+        let edit = InventoryEdit::new(old, new);
+        let active: Vec<_> = self.active_overrides().cloned().collect();
+        self.update_coverage(|runtime| match runtime.matches_its_machines(old) {
+            true => runtime.follow_edit(&edit, &active),
+            false => runtime.clone(),
+        })
     }
 
     /// Like [`OverrideStore::follow_edit`], but without the old configuration.

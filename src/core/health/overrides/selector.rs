@@ -58,6 +58,14 @@ impl NodeSelector {
         NodeSelector::Nodes { cluster: cluster.into(), node: node.into() }
     }
 
+    /// Returns this selector among `others`, preferably with the same letter case.
+    pub fn find_among<'o>(&self, others: impl Iterator<Item = &'o NodeSelector>) -> Option<&'o NodeSelector> {
+        let text = self.to_string();
+        others
+            .filter(|other| other.to_string().eq_ignore_ascii_case(&text))
+            .min_by_key(|other| *other != self)
+    }
+
     /// Returns whether the selector names one cluster or one node.
     pub(super) fn is_exact_name(&self) -> bool {
         let NodeSelector::Nodes { cluster, node } = self else { return false };

@@ -5,12 +5,14 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::DrainProgress;
 use crate::authority::impact::last_resort::find_last_resort_clusters;
 use crate::authority::impact::shared_addresses::NodesByAddress;
+use crate::authority::snapshot::earlier_answers::CacheTimes;
 use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::base::time::format_rfc3339;
 use crate::health::overrides::RuntimeOverride;
@@ -23,6 +25,8 @@ const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
 /// How long a node without a client count must be down before its clients are assumed to be gone. A busy node
 /// can fail its health check for a few seconds and keep all of them.
 const DOWN_GRACE_PERIOD: Duration = Duration::from_secs(30);
+/// Unbound counts in whole seconds, so it can return an answer for almost a second more than its TTL.
+const RESOLVER_ROUNDING: Duration = Duration::from_secs(1);
 /// The tolerance for rounding a Unix time up, because the two clocks are not read at the same instant.
 const CLOCK_READ_SKEW: Duration = Duration::from_millis(10);
 
@@ -72,10 +76,8 @@ struct DrainHistory {
     was_served: bool,
     /// The time after which no nameserver has returned the nodes.
     served_until: Instant,
-    /// The longest TTL since the override started. A reload does not shorten the TTL of cached answers.
-    max_ttl: Duration,
-    /// The same for the caches of browsers.
-    browser_cache_time: Duration,
+    /// The longest times since the override started. A reload does not shorten the TTL of cached answers.
+    cache_times: CacheTimes,
     /// Whether the override last selected only nodes that may leave while they drain: those of dynamic zones,
     /// or one machine of an inventory.
     has_only_dynamic_nodes: bool,
@@ -84,9 +86,9 @@ struct DrainHistory {
 /// The current state of an override's nodes.
 #[derive(Default)]
 struct DrainedNodes {
-    /// The longest TTL of the nodes' services.
-    max_ttl: Duration,
-    browser_cache_time: Duration,
+    /// The longest times of the nodes' services.
+    cache_times: CacheTimes,
+    addresses: Vec<IpAddr>,
     /// When Content Steering starts to move players off the nodes, and how long that takes.
     steering: Option<(Instant, Duration)>,
     in_rotation: Vec<String>,
@@ -130,8 +132,7 @@ impl DrainTracker {
                 was_served: runtime.since >= self.started || key.is_fleet_wide,
                 // The previous run may have returned the nodes until it stopped.
                 served_until: runtime.since.max(self.started),
-                max_ttl: Duration::ZERO,
-                browser_cache_time: Duration::ZERO,
+                cache_times: CacheTimes::default(),
                 has_only_dynamic_nodes: !runtime.addresses.is_empty(),
             });
 
@@ -152,11 +153,9 @@ impl DrainTracker {
                 drained.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
             }
             if is_active {
-                history.max_ttl = history.max_ttl.max(drained.max_ttl);
-                history.browser_cache_time = history.browser_cache_time.max(drained.browser_cache_time);
+                history.cache_times = history.cache_times.max(drained.cache_times);
             } else {
-                history.max_ttl = drained.max_ttl;
-                history.browser_cache_time = drained.browser_cache_time;
+                history.cache_times = drained.cache_times;
                 drained.in_rotation.clear();
             }
 
@@ -174,29 +173,35 @@ impl DrainTracker {
 
 /// `history` must be up to date.
 fn build_progress(
-    DrainInputs { now, unix_now, .. }: DrainInputs<'_>,
+    DrainInputs { snapshot, now, unix_now, .. }: DrainInputs<'_>,
     runtime: &RuntimeOverride,
     history: &DrainHistory,
     drained: DrainedNodes,
     pending_servers: Vec<Arc<str>>,
 ) -> DrainProgress {
     let removed_at = history.served_until.max(runtime.start_time());
+    let earlier =
+        drained.addresses.iter().map(|address| snapshot.earlier_answers.cache_times(*address, removed_at));
+    let CacheTimes { resolvers: max_ttl, browsers: browser_cache_time } =
+        earlier.fold(history.cache_times, CacheTimes::max);
+    let resolver_time = if max_ttl.is_zero() { max_ttl } else { max_ttl + RESOLVER_ROUNDING };
+
     let steering_time = drained.steering.map_or(Duration::ZERO, |(_, length)| length);
     let steering_end = drained.steering.map_or(removed_at, |(start, length)| start + length);
-    let expiry = steering_end.max(removed_at + history.max_ttl);
+    let expiry = steering_end.max(removed_at + resolver_time);
     let remaining = expiry.saturating_duration_since(now);
     let unix_expiry =
         (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
+
     // Clients can connect until caches expire, so only a count that was read after that proves anything.
     let is_idle = drained.clients.unwrap_or(0) == 0 && drained.uncounted.is_empty() && !history.was_served;
     let is_idle_after = |expiry: Instant| is_idle && now >= expiry + drained.max_count_age;
-    let browser_expiry =
-        (!history.browser_cache_time.is_zero()).then(|| removed_at + history.browser_cache_time);
+    let browser_expiry = (!browser_cache_time.is_zero()).then(|| removed_at + browser_cache_time);
     let safe_except_for_browsers = is_idle_after(expiry);
     let safe_to_stop = safe_except_for_browsers && browser_expiry.is_none_or(is_idle_after);
     DrainProgress {
-        cache_time_s: ceil_secs(history.max_ttl.max(steering_time)),
-        content_steering: steering_time > history.max_ttl,
+        cache_time_s: ceil_secs(max_ttl.max(steering_time)),
+        content_steering: steering_time > max_ttl,
         caches_expire: format_rfc3339(Duration::from_secs(ceil_secs(unix_expiry))),
         caches_expire_in_s: ceil_secs(remaining),
         in_rotation: drained.in_rotation,
@@ -225,16 +230,20 @@ impl DrainedNodes {
         let plan = &*snapshot.plan;
         let pools = &*snapshot.pools[id];
         let cluster = plan.inventory.cluster(id);
-        let max_ttl = plan.max_ttl_for_cluster(id);
-        if max_ttl.is_zero() {
+        for &index in nodes {
+            let node = &cluster.nodes[index];
+            self.addresses.extend(node.addresses.iter().map(|address| address.ip));
+            self.add_clients(pools, index, &format!("{}/{}", cluster.key, node.key), now);
+        }
+
+        let cache_times = plan.cache_times_for_cluster(id);
+        if cache_times.resolvers.is_zero() {
             // No service uses the cluster.
             return;
         }
-        self.max_ttl = self.max_ttl.max(max_ttl);
-        self.browser_cache_time = self.browser_cache_time.max(plan.browser_cache_time_for_cluster(id));
+        self.cache_times = self.cache_times.max(cache_times);
 
         for &index in nodes {
-            let name = format!("{}/{}", cluster.key, cluster.nodes[index].key);
             let effective = pools.overrides.get(index).and_then(Option::as_ref);
             let is_in_rotation = match effective.map(|effective| effective.kind) {
                 Some(OverrideKind::Down) => false,
@@ -243,9 +252,8 @@ impl DrainedNodes {
                 }
                 Some(OverrideKind::Up) | None => true,
             };
-            self.add_clients(pools, index, &name, now);
             if is_in_rotation {
-                self.in_rotation.push(name);
+                self.in_rotation.push(format!("{}/{}", cluster.key, cluster.nodes[index].key));
             }
         }
         self.add_unpaired_nodes(runtime, cluster, pools);
@@ -261,7 +269,7 @@ impl DrainedNodes {
             // Players start to leave a cluster when its last node is drained.
             let last_start = if is_cluster_drained { latest_drain_start(pools) } else { None };
             let start = last_start.into_iter().fold(runtime.start_time(), Instant::max);
-            let length = timing.drain_time + timing.manifest_ttl.min(max_ttl);
+            let length = timing.drain_time + timing.manifest_ttl.min(cache_times.resolvers);
             let (other_start, other_length) = self.steering.unwrap_or((start, length));
             self.steering = Some((start.max(other_start), length.max(other_length)));
         }

@@ -99,7 +99,15 @@ impl RowBuilder<'_> {
             None => RttSource::Point(from.centroid),
         };
         let networks = Some(troubled_networks.unwrap_or(carrier.unwrap_or(regional).networks));
-        Some(RttRow { source, cluster, ms, trouble, networks, country_filter: Some(region.country) })
+        Some(RttRow {
+            source,
+            cluster,
+            ms,
+            trouble,
+            networks,
+            country_filter: Some(region.country),
+            is_temporary: false,
+        })
     }
 
     /// Also returns the number of networks whose samples show the trouble.

@@ -328,6 +328,23 @@ fn old_key_waits_for_the_old_ttl_or_for_a_day_if_that_is_unknown() {
 }
 
 #[test]
+fn old_algorithm_signs_for_a_day_if_the_first_response_has_both_ds_records() {
+    for (has_seen_old_rrset, expected_secs) in [(false, DAY + 3600), (true, 7200 + 3900)] {
+        let mut keys = first_keys(&[KSK]);
+        roll(&mut keys, DnssecAlgorithm::Ed25519, KSK, DAY).unwrap();
+        let ds = [ds_of(&keys[0]), ds_of(&keys[1])];
+
+        let mut cached = None;
+        let responses = [(&ds[..1], 0), (&ds[..], 0), (&ds[1..], 7200)];
+        for (ds, secs) in responses.into_iter().skip(usize::from(!has_seen_old_rrset)) {
+            let parent = ParentDs { ttl_secs: 300, ..parent_with(ds) };
+            advance_rollovers(&mut keys, &origin(), &parent, &mut cached, 9 * DAY + secs);
+        }
+        assert_eq!(keys[0].times.delete, Some(9 * DAY + expected_secs), "{has_seen_old_rrset}");
+    }
+}
+
+#[test]
 fn first_cds_record_waits_for_unsigned_records_unless_the_parent_has_a_ds_record() {
     for (has_ds, now, expected) in [(false, 7200, false), (false, 11_000, true), (true, 2, true)] {
         let mut keys = first_keys(&[KSK]);

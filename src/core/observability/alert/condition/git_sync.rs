@@ -24,6 +24,8 @@ pub struct GitSyncState {
     pub pin: Option<CommitPin>,
     /// The commits that have been active, newest first. `fleet/commit_history` maintains them.
     pub good_commits: Vec<Arc<str>>,
+    /// The commits that the fleet has rolled back, newest first, as of the last rollback or resume here.
+    pub rolled_back: Vec<Arc<str>>,
 }
 
 /// A series of failed attempts to fetch the repository.

@@ -6,11 +6,9 @@ use std::time::{Duration, Instant};
 use super::node_health::{PoolEvaluation, PoolMember};
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::inventories::BOOT_TIME_MAX;
 use crate::base::text::format_count;
 use crate::topology::cluster::NodeOrigin;
-
-/// How long the nodes of a cluster that starts from zero may take to boot.
-const BOOT_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// `since` is the Unix time of the first fetch that had a problem.
 pub fn unusable_inventory_condition(cluster: &Arc<str>, problem: &str, since: Duration) -> AlertCondition {
