@@ -52,8 +52,7 @@ pub(crate) struct InitArgs {
     ///
     /// CHECK is `KIND[:PORT][/PATH]`, where KIND is tcp, tls, http, https, hls, flv, rtmp, rtmps or srt. If
     /// CHECK is only a port number, the kind is inferred: http for 80 and 8080, https for 443 and 8443, rtmp
-    /// for 1935, and tcp for any other port. Without a PATH, the check accepts statuses below 500 and any
-    /// certificate.
+    /// for 1935, and tcp for any other port. Without a PATH, the check accepts statuses below 500.
     #[arg(long = "service", value_name = "NAME[=CHECK]")]
     services: Vec<String>,
     /// Public IP addresses of your nameservers, or their hostnames if these are in another zone [default: two

@@ -14,9 +14,10 @@ use steerdns_core::health::verdict_source::VerdictSource;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::source_text::describe_source;
 use steerdns_core::observability::status::{
     ClusterStatus, InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus,
-    describe_source, format_client_count,
+    format_client_count,
 };
 use steerdns_io::admin::dashboard::{format_throughput, strip_digits};
 

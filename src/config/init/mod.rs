@@ -79,7 +79,7 @@ pub struct InitService {
     /// The kind of the check.
     pub kind: &'static str,
     pub port: u16,
-    /// The path that the check requests. Without one, the check accepts client errors and any certificate.
+    /// The path that the check requests. Without one, the check accepts client errors.
     pub path: Option<String>,
     /// Whether the default check applies because the operator did not specify one.
     pub has_default_check: bool,

@@ -12,5 +12,6 @@ pub mod legacy;
 pub mod path_text;
 pub mod series;
 pub mod shares;
+pub mod source_text;
 pub mod status;
 pub mod why_txt;

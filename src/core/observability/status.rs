@@ -17,7 +17,6 @@ use serde_json::Value;
 
 pub use self::cluster::{
     ClusterLoadStatus, ClusterStatus, NodeOverrideStatus, NodeStateCounts, NodeStatus, TargetStatus,
-    describe_source,
 };
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};

@@ -131,7 +131,7 @@ fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool
         _ if !check.expected_statuses.is_empty() => false,
         Some(0 | 2 | 3) => true,
         Some(1) => {
-            let first_line = stdout.lines().next().unwrap_or_default();
+            let first_line = stdout.trim_start().lines().next().unwrap_or_default();
             first_line.to_ascii_lowercase().contains("warn")
                 || perfdata::extract_perfdata(stdout).contains('=')
         }
@@ -312,6 +312,7 @@ mod tests {
 
     #[test]
     fn nonzero_status_fails_unless_it_is_a_warning_of_a_plugin() {
+        assert_eq!(evaluate_to_string(1 << 8, "\nWARNING - busy"), "succeeded");
         for warning in ["WARN - 850 viewers", "Warning: busy", "CPU 85% | '5 min'=85%;80;95"] {
             assert_eq!(evaluate_to_string(1 << 8, warning), "succeeded");
             assert_eq!(

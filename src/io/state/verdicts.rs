@@ -7,6 +7,7 @@
 //! `verdicts-confirmed.json` records every minute that probes still confirm the saved status. That file is
 //! not backed up, and is safe to delete.
 
+use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -163,8 +164,9 @@ struct VerdictRow {
     never_up: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     followed: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    failed_alone: bool,
+    /// Present if the target is down, except in the files of 0.6.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failed_alone: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -189,7 +191,7 @@ fn build_verdicts_file(stored: &[StoredVerdict], now: SystemTime) -> VerdictsFil
         partly_since_unix_ms: stored.partial_failure_age.map(|age| unix_ms_before(now, age)),
         never_up: !stored.has_been_up,
         followed: stored.is_followed,
-        failed_alone: stored.has_failed_alone,
+        failed_alone: (!stored.is_up).then_some(stored.has_failed_alone),
     });
     let written_unix_ms = Some(unix_ms_before(now, Duration::ZERO));
     VerdictsFile { steerdns_state: FORMAT_VERSION, written_unix_ms, verdicts: rows.collect() }
@@ -201,9 +203,11 @@ fn parse_verdicts(
     confirmation: &Confirmation,
     now: SystemTime,
 ) -> Result<Vec<StoredVerdict>, String> {
-    let file: VerdictsFile =
+    let mut file: VerdictsFile =
         serde_json::from_str(text).map_err(|error| format!("not a valid steerdns state file: {error}"))?;
     check_version("health status", file.steerdns_state)?;
+    infer_lone_failures(&mut file.verdicts);
+
     let confirmed_at = file.written_unix_ms.filter(|written| *written == confirmation.written_unix_ms);
     let last_observed = |observed: u64| match confirmed_at {
         // Strictly less, because the times are rounded.
@@ -228,9 +232,28 @@ fn parse_verdicts(
         partial_failure_age: row.partly_since_unix_ms.map(|since| time_since(since, now)),
         has_been_up: !row.never_up,
         is_followed: row.followed,
-        has_failed_alone: row.failed_alone,
+        has_failed_alone: row.failed_alone.unwrap_or_default(),
     });
     Ok(stored.collect())
+}
+
+/// Migrates the rows without `failed_alone`. If a whole family was down, the cause may be this nameserver's network.
+fn infer_lone_failures(rows: &mut [VerdictRow]) {
+    let is_up = |row: &VerdictRow| matches!(row.verdict, StoredUpOrDown::Up);
+    let node_key =
+        |target: &StoredTarget| (target.cluster.clone(), target.node.clone(), target.check.clone());
+    let working: HashSet<_> = rows
+        .iter()
+        .filter(|row| is_up(row))
+        .map(|row| (node_key(&row.target), row.target.address.is_ipv6()))
+        .collect();
+    let working_families: HashSet<bool> = working.iter().map(|(_, is_ipv6)| *is_ipv6).collect();
+
+    for row in rows.iter_mut().filter(|row| !is_up(row)) {
+        let is_ipv6 = row.target.address.is_ipv6();
+        let is_node_up = working.contains(&(node_key(&row.target), !is_ipv6));
+        row.failed_alone.get_or_insert(is_node_up && working_families.contains(&is_ipv6));
+    }
 }
 
 #[cfg(test)]
@@ -282,6 +305,21 @@ mod tests {
             read_verdicts(&state_dir, time_at(30)).unwrap(),
             [sample_verdict("sin-1", 31), sample_verdict("sin-2", 32)]
         );
+    }
+
+    #[test]
+    fn old_file_has_a_lone_failure_only_next_to_an_address_that_is_up() {
+        for (is_ipv4_up, is_ipv6_up_elsewhere) in [(true, true), (false, true), (true, false)] {
+            let mut ipv4 =
+                StoredVerdict { is_up: is_ipv4_up, is_passing: true, ..sample_verdict("sin-2", 1) };
+            ipv4.key.address = IpAddr::from([192, 0, 2, 1]);
+            let elsewhere = StoredVerdict { is_up: is_ipv6_up_elsewhere, ..sample_verdict("sin-1", 1) };
+            let file = build_verdicts_file(&[sample_verdict("sin-2", 1), ipv4, elsewhere], time_at(0));
+
+            let old_text = serde_json::to_string(&file).unwrap().replace("failed_alone", "unknown");
+            let stored = parse_verdicts(&old_text, &Confirmation::default(), time_at(0)).unwrap();
+            assert_eq!(stored[0].has_failed_alone, is_ipv4_up && is_ipv6_up_elsewhere);
+        }
     }
 
     #[test]

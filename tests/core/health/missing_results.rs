@@ -230,6 +230,14 @@ fn address_that_failed_alone_does_not_return_with_its_node() {
 }
 
 #[test]
+fn address_that_has_failed_alone_since_the_start_stays_down_without_its_family() {
+    let mut sim = start_with(CLUSTERS, "");
+    run(&mut sim, 20, &[("2001:db8:1::11", Fault::ServerError)]);
+    run(&mut sim, 30, &[("ipv6", Fault::NoRoute)]);
+    assert_eq!(answers(&sim), [SINGAPORE, "12 13"]);
+}
+
+#[test]
 fn address_that_failed_alone_stays_down_across_a_restart_without_its_family() {
     for lost in [("ipv6", Fault::NoRoute), ("ipv6", Fault::Timeout)] {
         for first_dead in ["2001:db8:1::11", "sin-1"] {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::Publisher;
 use super::changes::CertificateExpiryEvent;
 use crate::health::certificate::CertificateChange;
-use crate::health::state_table::peer_reports::PeerReports;
+use crate::health::state_table::peer_reports::ClusterVoters;
 use crate::topology::cluster::ClusterId;
 
 impl Publisher {
@@ -16,11 +16,11 @@ impl Publisher {
         let range = self.target_ranges[index].clone();
         let fleet = &self.fleet;
         let reports = if fleet.quorum.peers.is_empty() {
-            PeerReports::default()
+            ClusterVoters::default()
         } else {
             let key = &self.plan.inventory.cluster(cluster).key;
             let targets = &self.plan.targets[range.start as usize..range.end as usize];
-            PeerReports::new(&fleet.quorum, &fleet.voter_regions, key, fleet.fingerprints[index], targets)
+            ClusterVoters::new(&fleet.quorum, &fleet.voter_regions, key, fleet.fingerprints[index], targets)
         };
 
         let decision = self.health.decide_cluster(range, &reports, now);

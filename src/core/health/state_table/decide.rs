@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::peer_reports::{PeerDetails, PeerReports};
+use super::peer_reports::{ClusterVoters, PeerDetails};
 use super::{
     AdoptedVerdict, DISCOVERY_PERIOD, HANDOFF_GRACE, Handoff, HealthTable, HealthTableEntry, MemberVerdict,
 };
@@ -23,7 +23,7 @@ const OUTDATED_VOTE_PERIOD: Duration = Duration::from_secs(7);
 
 /// The inputs and results of deciding one cluster's targets.
 pub(crate) struct ClusterDecision<'r> {
-    reports: &'r PeerReports<'r>,
+    reports: &'r ClusterVoters<'r>,
     now: Instant,
     pub verdict_changes: Vec<VerdictChange>,
     pub certificate_changes: Vec<(TargetId, CertificateChange)>,
@@ -46,7 +46,7 @@ impl HealthTable {
     pub(crate) fn decide_cluster<'r>(
         &mut self,
         targets: Range<u32>,
-        reports: &'r PeerReports<'r>,
+        reports: &'r ClusterVoters<'r>,
         now: Instant,
     ) -> ClusterDecision<'r> {
         let mut decision = ClusterDecision {

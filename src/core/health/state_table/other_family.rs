@@ -80,9 +80,7 @@ impl HealthTableEntry {
             (_, _, true) => true,
             (Some(_), Some(Verdict::Down), false) => has_recovered_since(tracker.stable_since()),
             (Some(_), _, false) => true,
-            (None, Some(Verdict::Down), false) if has_failed_alone && self.failure_restored_at.is_some() => {
-                false
-            }
+            (None, Some(Verdict::Down), false) if has_failed_alone => false,
             (None, _, false) => self.coverage.peer_failure_at().is_none_or(has_recovered_since),
         }
     }

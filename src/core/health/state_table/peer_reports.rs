@@ -13,14 +13,14 @@ use crate::health::target::ProbeTarget;
 
 /// What the peers with the same checks report on one cluster. Targets are identified by their position in it.
 #[derive(Default)]
-pub(crate) struct PeerReports<'q> {
-    peers: Vec<PeerReport<'q>>,
+pub(crate) struct ClusterVoters<'q> {
+    peers: Vec<PeerVoter<'q>>,
     target_hashes: Vec<u64>,
     built_at: Option<CurrentTime>,
     pub(super) local_region: u8,
 }
 
-struct PeerReport<'q> {
+struct PeerVoter<'q> {
     region: u8,
     /// `None` if the peer's targets cannot be matched to this nameserver's.
     votes: Option<Cow<'q, [TargetVote]>>,
@@ -39,14 +39,14 @@ pub(super) struct PeerDetails {
     pub(super) has_failed_lookup: bool,
 }
 
-impl<'q> PeerReports<'q> {
+impl<'q> ClusterVoters<'q> {
     pub(crate) fn new(
         quorum: &'q Quorum,
         regions: &RegionIndexes,
         cluster: &str,
         fingerprint: ClusterFingerprint,
         targets: &[ProbeTarget],
-    ) -> PeerReports<'q> {
+    ) -> ClusterVoters<'q> {
         let target_hashes = hash_each_target(targets.iter());
         let mut peers = Vec::new();
         for (peer, region) in quorum.peers.iter().zip(&regions.peers) {
@@ -55,10 +55,10 @@ impl<'q> PeerReports<'q> {
                     votes.match_to_targets(fingerprint.targets, &target_hashes, target_hashes.len())
                 });
                 let details = peer.cluster_details.get(cluster).map(|details| &**details);
-                peers.push(PeerReport { region: *region, votes, details });
+                peers.push(PeerVoter { region: *region, votes, details });
             }
         }
-        PeerReports { peers, target_hashes, built_at: quorum.built_at, local_region: regions.local }
+        ClusterVoters { peers, target_hashes, built_at: quorum.built_at, local_region: regions.local }
     }
 
     /// Returns each vote with the index of its region.

@@ -58,12 +58,10 @@ impl HealthTableEntry {
         let is_followed = self.source() == VerdictSource::OtherFamily;
 
         // An adopted status that differs from this server's own applies after a restart, until there is a new one.
-        let is_adopted = self.adopted.is_some_and(|AdoptedVerdict { member, .. }| {
-            if !is_followed {
-                return self.handoff.is_some() || member.is_passing() != self.status.tracker.is_passing();
-            }
-            let differs = member.verdict.up_or_down() != self.own_verdict().up_or_down();
-            self.status.tracker.verdict() == Verdict::Unknown || differs && !has_failed_alone
+        let is_adopted = self.adopted.is_some_and(|AdoptedVerdict { member, .. }| match is_followed {
+            _ if self.status.tracker.verdict() == Verdict::Unknown => true,
+            true => member.verdict.up_or_down() != self.own_verdict().up_or_down() && !has_failed_alone,
+            false => member.is_passing() != self.status.tracker.is_passing(),
         });
         let stored = if is_adopted {
             let DatedVerdict { verdict, since, cause } = self.record.status.clone();

@@ -25,7 +25,6 @@ use crate::base::text::format_count;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
-use crate::observability::status::describe_source;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
@@ -537,7 +536,7 @@ impl fmt::Display for AnswerExplanation {
                 }
                 if node.has_split_vote() {
                     write!(line, "; nameservers disagree: {}", node.format_votes())?;
-                } else if let Some(notice) = describe_source(node.decided_by, &node.address) {
+                } else if let Some(notice) = node.source_notice() {
                     write!(line, "; {notice}")?;
                 }
                 writeln!(f, "{line}")?;

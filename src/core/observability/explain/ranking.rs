@@ -13,8 +13,11 @@ use crate::authority::snapshot::{PoolSnapshot, TargetState};
 use crate::health::check::leaf_checks;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::quality::PathQuality;
-use crate::health::quorum::{ClusterVotes, Quorum, digest_requests, fingerprint_targets, hash_each_target};
+use crate::health::quorum::{
+    ClusterVotes, Quorum, VoteStatus, digest_requests, fingerprint_targets, hash_each_target,
+};
 use crate::health::verdict_source::VerdictSource;
+use crate::observability::source_text::describe_source;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
 use crate::steering::rank::{ClientRanking, RankedCluster};
@@ -154,6 +157,8 @@ pub struct ExplainedNode {
     #[serde(skip)]
     pub override_kind: Option<OverrideKind>,
     pub decided_by: VerdictSource,
+    #[serde(skip)]
+    pub has_local_vote: bool,
     /// In a fleet, the vote of each nameserver that probes the address, by nameserver name.
     pub votes: BTreeMap<Arc<str>, &'static str>,
 }
@@ -188,6 +193,12 @@ impl ExplainedNode {
         let mut votes = self.votes.values();
         let first = votes.next();
         votes.any(|vote| Some(vote) != first)
+    }
+
+    /// A vote that includes this nameserver's needs no mention.
+    pub(super) fn source_notice(&self) -> Option<&'static str> {
+        let is_own_vote = self.decided_by == VerdictSource::Votes && self.has_local_vote;
+        if is_own_vote { None } else { describe_source(self.decided_by, &self.address) }
     }
 
     /// Formats each nameserver's vote on this address's health: `ns1 up, ns2 down`.
@@ -409,6 +420,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             drains: state.health.self_report.drain,
             is_starting: state.is_starting,
             decided_by: state.source,
+            has_local_vote: state.vote.status != VoteStatus::Abstain,
             votes: votes.get(index).cloned().unwrap_or_default(),
             held_down_s: state
                 .health

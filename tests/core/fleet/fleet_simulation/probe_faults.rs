@@ -708,6 +708,23 @@ fn member_without_ipv6_restarts_without_an_alert() {
 }
 
 #[test]
+fn address_that_peers_saw_fail_alone_stays_out_across_a_restart() {
+    for address in ["2001:db8::11", NEW_NODE[1]] {
+        let mut simulation = start_fleet(2, vec![fault(FaultKind::NoRoute, Scope::Ipv6, 0b01)]);
+        simulation.add_fault(fault(FaultKind::NodeFails, Scope::Address(address.parse().unwrap()), 0b11));
+        simulation.list_new_node();
+        simulation.run_for(REMOVAL_SECS).unwrap();
+
+        simulation.members.truncate(1);
+        simulation.restart(0);
+        for second in 0..20 {
+            simulation.run_for(1).unwrap();
+            assert_eq!(count_answering(&simulation, address), 0, "{address} after {second} s");
+        }
+    }
+}
+
+#[test]
 fn peer_that_can_probe_a_new_address_decides() {
     for lack in [FaultKind::NoRoute, FaultKind::DroppedUpstream] {
         let mut simulation = start_fleet(3, vec![fault(lack, Scope::Ipv6, 0b001)]);
