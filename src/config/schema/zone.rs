@@ -163,7 +163,7 @@ pub(crate) const DEFAULT_TTL: &str = "5s";
 pub(crate) const DEFAULT_TTL_SECS: u32 = 5;
 
 const ANSWERS_DESCRIPTION: &str = "Maximum number of addresses in an answer. If this key is not \
-    set, a cluster whose nodes have unequal weights returns one address. See \
+    set, a cluster whose nodes have unequal weights returns only as many as keep the split. See \
     [Node weights](routing.md#node-weights-and-round-robin).";
 
 static DYNAMIC_SERVICE: TableSchema = TableSchema::new(&[

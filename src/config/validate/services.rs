@@ -163,8 +163,9 @@ pub(super) fn resolve_services<'w>(
             if raw.sticky && raw.answers.max_addresses != 1 {
                 let message = "clients may switch nodes despite `sticky`, because they usually connect to the first \
                                address and the order of the addresses can change";
-                diagnostics
-                    .push(Diagnostic::note(owner.span.clone(), message).with_hint("also set `answers = 1`"));
+                diagnostics.push(Diagnostic::note(owner.span.clone(), message).with_hint(
+                    "if clients must stay on one node, and not only on one cluster, also set `answers = 1`",
+                ));
             }
             services.push(ResolvedService {
                 raw,

@@ -239,6 +239,7 @@ fn parse_service(value: &ConfigValue<'_>, origin: &Name) -> Option<RawService> {
     let all_down = table.take("all_down").and_then(|value| parse_all_down(&value));
     let ipv6 = table.take("ipv6").and_then(|value| value.parse_enum(&IPV6_MODES));
     let sticky = table.take_bool("sticky");
+    let answers = AnswerSize { is_sticky: sticky && answers.follows_weights, ..answers };
     let failback = table.take_enum("failback", &FailbackMode::ALL);
     let demand = table.take_number("demand");
 
@@ -308,7 +309,7 @@ fn parse_backup(
 
 fn take_answer_size(table: &mut TableReader<'_>) -> AnswerSize {
     let follows_weights = table.peek("answers").is_none();
-    AnswerSize { max_addresses: table.take_integer("answers"), follows_weights }
+    AnswerSize { max_addresses: table.take_integer("answers"), follows_weights, is_sticky: false }
 }
 
 /// Adds a note if the value is above 1, because resolvers shuffle records and so send some clients to a more

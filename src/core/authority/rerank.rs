@@ -3,6 +3,7 @@
 //!
 //! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
 
+mod implausible_loads;
 mod missing_loads;
 mod overloads;
 mod remap;
@@ -13,6 +14,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::implausible_loads::ImplausibleLoadTracker;
 pub use self::missing_loads::LoadSourceKind;
 use self::missing_loads::MissingLoadTracker;
 use self::overloads::OverloadTracker;
@@ -48,6 +50,7 @@ pub struct Reranker {
     capacity_tracker: CapacityTracker,
     overload_tracker: OverloadTracker,
     missing_load_tracker: MissingLoadTracker,
+    implausible_load_tracker: ImplausibleLoadTracker,
     /// The full capacity of each cluster in the last step.
     nominal_capacities: Vec<Option<f64>>,
     /// The slots that the last step found open, by cluster and pool kind.
@@ -210,6 +213,7 @@ impl Reranker {
             shed_shares,
             overloads: overloads.clusters,
             full_nodes: overloads.nodes,
+            implausible_loads: self.implausible_load_tracker.update(snapshot, &reports, elapsed),
             missing_loads: self.missing_load_tracker.update(snapshot, &reports, elapsed),
             ..reranking
         }

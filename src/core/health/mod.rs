@@ -31,6 +31,7 @@ pub mod check;
 pub mod clock_skew;
 pub mod clock_step;
 pub(crate) mod composite;
+pub mod counter_rate;
 pub mod detection_bound;
 pub mod drill;
 pub mod failback;

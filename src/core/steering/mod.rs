@@ -68,3 +68,4 @@ pub mod svcb_srv;
 mod table_costs;
 pub(crate) mod ttl_cap;
 pub mod unused_rules;
+mod weighted_answers;

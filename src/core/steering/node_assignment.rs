@@ -3,6 +3,9 @@
 //! An address's score in a slot depends only on that address and its weight. A node that joins, leaves or
 //! fails therefore never moves clients between other nodes. See docs/design.md, "Slots and shares".
 //!
+//! Clients spread evenly over an answer, so longer answers would dilute unequal weights. Those are
+//! [dealt](super::weighted_answers) instead.
+//!
 //! Longer answers use proportionally fewer node slots, such as 512 for `answers = 8`, because each distinct
 //! answer costs memory and a DNSSEC signature.
 
@@ -14,6 +17,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::slots::{NODE_SLOTS, SLOTS, slot_of, splitmix64};
+use super::weighted_answers::{WEIGHTED_SLOTS, WeightedMember, deal_answers};
 use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::topology::member_set::MemberSet;
 
@@ -34,15 +38,16 @@ static QUANTILES: LazyLock<Vec<u64>> = LazyLock::new(|| {
 pub struct AnswerSize {
     /// The upper limit; 1..=64.
     pub max_addresses: u8,
-    /// Whether the limit is 1 while the nodes in rotation have unequal weights. Clients spread evenly over
-    /// the addresses of an answer, so longer answers would dilute the weights.
+    /// Whether answers are as short as the weights of the nodes in rotation require.
     pub follows_weights: bool,
+    /// Whether they then have one address, which keeps a resolver's clients on one node.
+    pub is_sticky: bool,
 }
 
 impl AnswerSize {
     /// Returns a limit that does not depend on weights.
     pub const fn fixed(max_addresses: u8) -> AnswerSize {
-        AnswerSize { max_addresses, follows_weights: false }
+        AnswerSize { max_addresses, follows_weights: false, is_sticky: false }
     }
 }
 
@@ -133,12 +138,27 @@ impl NodeAssignment {
     /// 0..64.
     pub fn build_slot_table(&self, size: AnswerSize, up_in_slot: impl Fn(u8) -> MemberSet) -> SlotTable {
         let up_by_slot: Vec<MemberSet> = (0..SLOTS).map(up_in_slot).collect();
-        let limits = up_by_slot.iter().filter_map(|up| self.binding_limit(size, *up & self.all));
-        let slot_count = limits.min().map_or(SLOTS.into(), node_slot_count);
+        let mut dealt: HashMap<MemberSet, Option<Vec<MemberSet>>> = HashMap::new();
+        let mut slot_count = u16::from(SLOTS);
+        for up in up_by_slot.chunk_by(|a, b| a == b).map(|run| run[0]) {
+            let needed = match dealt.entry(up).or_insert_with(|| self.deal_answers(size, up & self.all)) {
+                Some(_) => WEIGHTED_SLOTS,
+                None => self.binding_limit(size, up & self.all).map_or(0, node_slot_count),
+            };
+            slot_count = slot_count.max(needed);
+        }
+
+        let has_dealt = dealt.values().any(Option::is_some);
+        let dealt_by_slot: Vec<_> =
+            if has_dealt { up_by_slot.iter().map(|up| dealt[up].as_deref()).collect() } else { Vec::new() };
         let mut sets = Vec::new();
         let mut indices = hashbrown::HashMap::new();
         let set_indices = (0..slot_count).map(|node_slot| {
-            let set = self.select_members(node_slot, size, up_by_slot[usize::from(slot_of(node_slot))]);
+            let slot = usize::from(slot_of(node_slot));
+            let set = match dealt_by_slot.get(slot) {
+                Some(Some(answers)) => answers[usize::from(node_slot % WEIGHTED_SLOTS)],
+                _ => self.select_members(node_slot, size, up_by_slot[slot]),
+            };
             *indices.entry(set).or_insert_with(|| {
                 sets.push(set);
                 (sets.len() - 1) as u16 // At most one set per node slot.
@@ -148,7 +168,24 @@ impl NodeAssignment {
         SlotTable { set_indices: if sets.len() == 1 { Box::default() } else { set_indices }, sets }
     }
 
-    /// Selects the most preferred members of `up` that fit in an answer.
+    /// Returns `None` unless the weights in `up` are unequal, and allow more than one address.
+    fn deal_answers(&self, size: AnswerSize, up: MemberSet) -> Option<Vec<MemberSet>> {
+        if !size.follows_weights
+            || size.is_sticky
+            || up.is_subset(self.members[up.iter().next()?].same_weight)
+        {
+            return None;
+        }
+
+        let members = up.iter().map(|index| {
+            let PoolMember { scaled_weight, seed, .. } = self.members[index];
+            WeightedMember { weight: scaled_weight, seed, index }
+        });
+        deal_answers(members.collect(), size.max_addresses)
+    }
+
+    /// Selects the most preferred members of `up` that fit in an answer, which is one if their weights are unequal. The
+    /// nodes of dynamic names have equal weights.
     pub(crate) fn select_members(&self, node_slot: u16, size: AnswerSize, up: MemberSet) -> MemberSet {
         let up = up & self.all;
         let Some(limit) = self.binding_limit(size, up) else { return up };
@@ -256,6 +293,7 @@ mod tests {
     use crate::topology::geo::location::GeoPoint;
 
     const ONE: AnswerSize = AnswerSize::fixed(1);
+    const WEIGHTED: AnswerSize = AnswerSize { max_addresses: 8, follows_weights: true, is_sticky: false };
 
     /// Builds a cluster from each node's weight and number of IPv4 addresses.
     fn test_cluster(nodes: &[(u32, u8)]) -> Cluster {
@@ -320,7 +358,7 @@ mod tests {
         fn listing_a_node_that_is_not_up_changes_no_answer(
             nodes in arb_nodes(), max_addresses in 1..9u8, follows_weights in any::<bool>(),
         ) {
-            let size = AnswerSize { max_addresses, follows_weights };
+            let size = AnswerSize { max_addresses, follows_weights, is_sticky: false };
             let running = assignment_for(&nodes[..nodes.len() - 1]);
             let listed = assignment_for(&nodes);
             prop_assert!(answers(&running, size, MemberSet::ALL) == answers(&listed, size, running.all));
@@ -403,9 +441,57 @@ mod tests {
     #[test]
     fn answers_are_shortened_only_while_the_weights_in_rotation_differ() {
         let assignment = assignment_for(&[(8, 1), (1, 1), (1, 1)]);
-        let size = AnswerSize { max_addresses: 8, follows_weights: true };
+        let size = WEIGHTED;
         assert_eq!(answers(&assignment, size, from_bits(0b111)), answers(&assignment, ONE, from_bits(0b111)));
         assert_eq!(assignment.build_slot_table(size, |_| from_bits(0b110)).sets, [from_bits(0b110)]);
+    }
+
+    #[test]
+    fn unequal_weights_get_their_shares_from_the_longest_answers_that_allow_it() {
+        let choices: [&[u32]; 5] =
+            [&[10, 11], &[1, 2], &[1, 2, 4, 10], &[5, 17, 33, 60, 79, 100], &[10, 500, 1000]];
+        for seed in 0..200 {
+            let choices = choices[seed as usize % choices.len()];
+            let pick = |node: u64| (choices[splitmix64(seed << 8 | node) as usize % choices.len()], 1);
+            let nodes: Vec<(u32, u8)> = (0..[2, 3, 4, 5, 8, 20, 64][seed as usize % 7]).map(pick).collect();
+            let total: u32 = nodes.iter().map(|node| node.0).sum();
+            let largest = nodes.iter().map(|node| node.0).max().unwrap();
+
+            let assignment = assignment_for(&nodes);
+            let weighted = answers(&assignment, WEIGHTED, MemberSet::ALL);
+            if nodes.iter().all(|node| node.0 == largest) {
+                assert_eq!(weighted, answers(&assignment, AnswerSize::fixed(8), MemberSet::ALL));
+                continue;
+            }
+
+            let single = answers(&assignment, ONE, MemberSet::ALL);
+            assert_eq!(
+                answers(&assignment, AnswerSize { is_sticky: true, ..WEIGHTED }, MemberSet::ALL),
+                single
+            );
+            assert!(
+                weighted.iter().all(|answer| answer.len() as u32 == (total / largest).min(8)),
+                "{nodes:?}"
+            );
+            for (member, (weight, _)) in nodes.iter().enumerate() {
+                let wanted = f64::from(*weight) / f64::from(total);
+                let error = |answers| (client_share(answers, MemberSet::single(member)) / wanted - 1.0).abs();
+                assert!(error(&weighted) <= error(&single).max(0.1), "{member} of {nodes:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn losing_one_of_unequal_nodes_moves_few_other_clients() {
+        let nodes: Vec<(u32, u8)> = (0..24).map(|node| (1 + node % 2, 1)).collect();
+        let assignment = assignment_for(&nodes);
+        let before = answers(&assignment, WEIGHTED, MemberSet::ALL);
+        for gone in [0, 1].map(MemberSet::single) {
+            let after = answers(&assignment, WEIGHTED, assignment.all - gone);
+            let moved: usize =
+                before.iter().zip(after).map(|(before, after)| (*before - gone - after).len()).sum();
+            assert!(moved < 8 * before.len() / 20, "{moved}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! Only whole lists change, never the prefix map, so ECS scopes stay the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -143,6 +143,9 @@ pub struct RerankedGroup {
     pub lists: Vec<Option<RerankedList>>,
 }
 
+/// The keys of a cluster, one of its nodes, and a check.
+pub type NodeLoadSource = (Arc<str>, Arc<str>, Arc<str>);
+
 /// All current changes to ranked lists.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RankAdjustments {
@@ -164,6 +167,8 @@ pub struct RankAdjustments {
     pub overloads: BTreeMap<Arc<str>, f64>,
     /// The same for each node that stays full although its cluster had spare capacity, by cluster and node key.
     pub full_nodes: BTreeMap<(Arc<str>, Arc<str>), f64>,
+    /// The counters that count as unreported, because they read almost nothing next to busy nodes.
+    pub implausible_loads: BTreeSet<NodeLoadSource>,
     /// By cluster key.
     pub missing_loads: BTreeMap<Arc<str>, MissingLoad>,
 }

@@ -7,7 +7,6 @@
 //!     tcp       connects; graceful_close ends the connection without causing an error at the target
 //!     tls       performs the handshake; tls/expiry finds the certificate that expires first; tls/eof ends a response
 //!     http      one request through http/client (HTTP/1.1 or HTTP/2); http/body and http/load read the response;
-//!               http/counter_rate turns a counter into a load
 //!     rtmp      handshake, then `connect` -> `_result` (rtmp/amf, rtmp/chunk); rtmp/play waits for media; rtmp/publish sends test_frame
 //!     hls       fetches a playlist or its first variant (hls/playlist, uri_reference) for the stream monitor;
 //!               hls/segments identifies its newest segments, and hls/media requests them; hls/session keeps a viewer's state,

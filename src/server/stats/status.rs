@@ -327,6 +327,10 @@ fn target_status(
     let warning = warning
         .or((load > Some(UTILIZATION_MAX)).then_some("a load above 1,000% is ignored; check its unit"));
     let warning = warning.or(state.health.self_report.stale_lookup.as_ref().map(|error| &*error.message));
+    let source = (Arc::clone(&key.cluster), Arc::clone(&key.node), Arc::clone(&key.check));
+    let warning = warning.or(snapshot.rank_adjustments.implausible_loads.contains(&source).then_some(
+        "the load is ignored, because the counter barely rises while the other nodes are busy; check the exporter and its interface",
+    ));
     let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
     let local_error =
         state.local.blocking_error().map(|error| format!("cannot be probed: {}", error.message));

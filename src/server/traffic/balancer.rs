@@ -148,6 +148,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
             || rerankings.shed_shares != last.shed_shares
+            || rerankings.implausible_loads != last.implausible_loads
             || rerankings.missing_loads != last.missing_loads
             || has_shortage_changed(rerankings.shortage, last.shortage)
             || have_loads_changed(&rerankings.cluster_balances, &last.cluster_balances);

@@ -2,6 +2,7 @@
 
 mod cache_misses;
 mod certificates;
+mod counter_rates;
 mod fail_open;
 mod family_down;
 mod hostnames;

@@ -355,7 +355,7 @@ fn first_ipv6_address_of_a_service_may_boot_without_an_outage() {
         let entries = [InventoryEntry::new(ip.parse().unwrap(), None)];
         let list = NodeList::from_entries(&sim.snapshot.plan.inventory.clusters[0], &entries).unwrap();
         sim.handle_event(PublisherEvent::NodesListed("sin".into(), list));
-        let mut targets = sim.select_targets("sin", None).into_iter();
+        let mut targets = sim.snapshot.pools[0].targets.iter().map(|state| state.target.clone());
         targets.find(|target| target.spec.format_address() == ip).unwrap()
     };
     let is_all_down = |sim: &SimServer| alert_kinds(sim).contains(&AlertKind::AllDown);

@@ -14,8 +14,8 @@ use crate::health::check::{CheckKind, HealthCheck, leaf_checks};
 use crate::steering::rerank::MissingLoad;
 use crate::topology::cluster::Cluster;
 
-/// How long a source may be without a load, in addition to two intervals of its check. A rate needs two updates of the
-/// node's counter, which may be 20 seconds apart.
+/// How long a source may be without a load, in addition to two intervals of its check. The first rate of a slow counter
+/// can take 40 seconds.
 const GRACE_PERIOD: Duration = Duration::from_secs(45);
 /// How much longer than one report a load must last to count as steady. This excludes a manual test of the API.
 const STEADY_REPORTING_TIME: Duration = Duration::from_secs(60);

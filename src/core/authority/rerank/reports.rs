@@ -1,6 +1,7 @@
 //! Combines load reports into the load of each node and cluster, for the balancer, the alerts and all views.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::authority::plan::Plan;
@@ -11,6 +12,7 @@ use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
 use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::rerank::NodeLoadSource;
 use crate::topology::cluster::Cluster;
 
 /// The current reports of all nodes, by cluster and node key. A node's load is the highest among the latest reports
@@ -21,7 +23,7 @@ pub struct NodeReports<'a>(HashMap<(&'a str, &'a str), NodeReport<'a>>);
 struct NodeReport<'a> {
     /// The latest report of each source, even if it is out of range.
     sources: Vec<&'a ReportedLoad>,
-    /// `None` if all reports are out of range.
+    /// `None` if all reports are out of range or implausible.
     highest: Option<UtilizationReport>,
 }
 
@@ -60,7 +62,7 @@ impl<'a> NodeReports<'a> {
 
         let high = snapshot.plan.balance.unwrap_or_default().watermarks.high();
         for node in reports.0.values_mut() {
-            node.highest = node.find_highest(high, now);
+            node.highest = node.find_highest(high, &snapshot.rank_adjustments.implausible_loads, now);
         }
         reports
     }
@@ -105,7 +107,7 @@ impl<'a> NodeReports<'a> {
         self.check_load(target)
     }
 
-    fn check_load(&self, target: &TargetKey) -> Option<f64> {
+    pub(super) fn check_load(&self, target: &TargetKey) -> Option<f64> {
         let sources = &self.0.get(&(&*target.cluster, &*target.node))?.sources;
         sources.iter().find(|load| load.check.as_ref() == Some(&target.check)).map(|load| load.used)
     }
@@ -156,8 +158,14 @@ impl<'a> NodeReport<'a> {
 
     /// The result has the age of the highest report, or of a newer one that is also at or above `high`. A frequent
     /// source with a low load must not make an old report look new.
-    fn find_highest(&self, high: f64, now: Instant) -> Option<UtilizationReport> {
+    fn find_highest(
+        &self,
+        high: f64,
+        implausible: &BTreeSet<NodeLoadSource>,
+        now: Instant,
+    ) -> Option<UtilizationReport> {
         let valid = self.sources.iter().filter(|load| (0.0..=UTILIZATION_MAX).contains(&load.used));
+        let valid = valid.filter(|load| implausible.is_empty() || !is_implausible(load, implausible));
         let utilization = valid.clone().map(|load| load.used).reduce(f64::max)?;
 
         let confirming = valid.filter(|load| load.used >= utilization.min(high));
@@ -197,6 +205,11 @@ impl ClusterReports {
     fn available_weight(&self) -> f64 {
         self.0.iter().map(|node| node.available_weight).sum()
     }
+}
+
+fn is_implausible(load: &ReportedLoad, implausible: &BTreeSet<NodeLoadSource>) -> bool {
+    let source = load.check.clone().map(|check| (Arc::clone(&load.cluster), Arc::clone(&load.node), check));
+    source.is_some_and(|source| implausible.contains(&source))
 }
 
 /// Without load balancing, there is no `expiry` setting, so a report lasts for two probes of the slowest check.

@@ -1,7 +1,6 @@
 //! Shares node loads across the fleet, because a node reports to only one server, and probing may be shared
 //! between servers.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +9,6 @@ use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::health::probe_assignment::PROBERS_PER_REGION;
 use crate::health::quality::ReportedLoad;
-use crate::health::quorum::{TargetVote, VoteStatus};
 use crate::steering::balance::input::UTILIZATION_MAX;
 use crate::steering::balance::settings::BalanceConfig;
 
@@ -27,8 +25,8 @@ impl LocalMember {
         self.publish_report(format!("{LOAD_PREFIX}{cluster}/{node}"), used, time.instant, time);
     }
 
-    /// Publishes the loads that health checks read. In a small region, each member probes every node, so only the
-    /// clusters that a peer may be unable to read are worth the gossip. Peers count the reports of a full node, so they
+    /// Publishes the loads that health checks read. A peer may be unable to read one although its own check passes.
+    /// Peers count the reports of a full node, so they
     /// get each of those exactly once.
     pub fn publish_probed_loads(
         &mut self,
@@ -41,10 +39,9 @@ impl LocalMember {
         if loads.is_empty() || has_legacy_peer && !shares_probes {
             return;
         }
-        let unreached = self.find_unreached_clusters(time.instant);
         let interval = config.report_expiry / PUBLICATIONS_PER_EXPIRY;
 
-        for load in loads.iter().filter(|load| shares_probes || unreached.contains(&load.cluster)) {
+        for load in loads {
             let key = match &load.check {
                 Some(check) if !has_legacy_peer => {
                     format!("{LOAD_PREFIX}{}/{}/{check}", load.cluster, load.node)
@@ -68,22 +65,6 @@ impl LocalMember {
             let state = peer.state();
             peer.is_alive(now) && !state.summary.files.is_empty() && !state.reads_load_sources
         })
-    }
-
-    /// Returns the clusters in which some peer probes fewer targets successfully than this member.
-    fn find_unreached_clusters(&self, now: Instant) -> HashSet<Arc<str>> {
-        let mut unreached = HashSet::new();
-        let Some(snapshot) = &self.published_votes.snapshot else { return unreached };
-
-        for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
-            let own = count_up_votes(pools.targets.iter().map(|state| &state.vote));
-            let peers = self.peers.iter().filter(|(_, peer)| peer.is_alive(now));
-            let mut ballots = peers.filter_map(|(_, peer)| peer.state().ballots.get(&cluster.key));
-            if ballots.any(|ballot| count_up_votes(ballot.votes.iter()) < own) {
-                unreached.insert(Arc::clone(&cluster.key));
-            }
-        }
-        unreached
     }
 
     fn publish_report(&mut self, key: String, used: f64, reported_at: Instant, time: CurrentTime) {
@@ -124,8 +105,4 @@ impl LocalMember {
         let load = ReportedLoad { cluster, node, check, used, reported_at };
         (0.0..=UTILIZATION_MAX).contains(&used).then(|| FleetAction::RecordLoad(owner.into(), load))
     }
-}
-
-fn count_up_votes<'v>(votes: impl Iterator<Item = &'v TargetVote>) -> usize {
-    votes.filter(|vote| vote.status == VoteStatus::Up).count()
 }

@@ -162,6 +162,10 @@ impl CheckKind {
         matches!(self, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some())
     }
 
+    pub(crate) fn reads_counter(&self) -> bool {
+        matches!(self, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.as_ref().is_some_and(|load| load.is_rate))
+    }
+
     pub fn counts_clients(&self) -> bool {
         self.properties().load == LoadSupport::LoadAndClients
     }

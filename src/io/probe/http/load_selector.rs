@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use serde_json::Value;
 
-use super::counter_rate::SeriesValues;
+use steerdns_core::health::counter_rate::SeriesValues;
 use steerdns_core::health::load_source::{LoadMetric, PrometheusSeries};
 
 pub(super) struct SelectedNumbers {

@@ -2,7 +2,6 @@
 
 pub(super) mod body;
 pub(super) mod client;
-pub(super) mod counter_rate;
 mod head_only;
 pub(super) mod keep_alive;
 pub(super) mod load;

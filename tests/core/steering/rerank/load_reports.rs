@@ -403,3 +403,58 @@ fn peers_that_probe_in_turn_give_one_report_per_interval() {
         assert_eq!(server.node_load(), Some(expected));
     }
 }
+
+fn start_with_counters() -> ReportingServer {
+    ReportingServer::start(&config_with_check(
+        &LOAD_CHECKS.replace("max = 1 }", "max = 1, rate = true }"),
+        "",
+    ))
+}
+
+fn implausible_nodes(server: &ReportingServer) -> Vec<&str> {
+    server.sim.snapshot.rank_adjustments.implausible_loads.iter().map(|(_, node, _)| &**node).collect()
+}
+
+#[test]
+fn frozen_or_misplaced_counter_does_not_hide_a_full_cluster() {
+    // The load of sin-1 at first and later, and the seconds until it is ignored.
+    for (first, later, seconds) in [(0.6, 0.0, 2), (0.00001, 0.00001, 52)] {
+        let mut server = start_with_counters();
+        server.probed.extend([(("sin", "traffic"), 0.6), (("sin/sin-1", "traffic"), first)]);
+        server.run(10);
+        assert!(implausible_nodes(&server).is_empty());
+
+        server.probed.insert(("sin/sin-1", "traffic"), later);
+        server.run(seconds);
+        assert_eq!(implausible_nodes(&server), ["sin-1"]);
+        server.run(20);
+        assert_eq!(server.share_in_singapore(), 1.0, "the counter alone moves no client");
+
+        server.probed.insert(("sin", "traffic"), 1.2);
+        server.run(50);
+        assert!(server.share_in_singapore() < 0.9);
+        assert_eq!(server.problems(), ["ClusterOverloaded sin"]);
+
+        server.probed.insert(("sin/sin-1", "traffic"), 0.1);
+        server.run(2);
+        assert!(implausible_nodes(&server).is_empty());
+    }
+}
+
+#[test]
+fn idle_node_is_believed_if_its_cluster_is_quiet_or_it_is_new_or_has_no_counter() {
+    for (has_counters, others, own, seconds) in [
+        (true, 0.0, 0.0, 120),
+        (true, 0.1, 0.0, 120),
+        (true, 1.0, 0.0, 55),
+        (true, 1.0, 0.02, 120),
+        (false, 1.0, 0.0, 120),
+    ] {
+        let mut server =
+            if has_counters { start_with_counters() } else { ReportingServer::with_load_checks() };
+        server.probed.extend([(("sin", "traffic"), others), (("sin/sin-1", "traffic"), own)]);
+        server.run(seconds);
+        assert!(implausible_nodes(&server).is_empty(), "{others} {own}");
+        assert_eq!(server.share_in_singapore(), 1.0, "{others} {own}");
+    }
+}

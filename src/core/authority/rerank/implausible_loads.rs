@@ -1,0 +1,114 @@
+//! Finds the counters that read almost nothing although their node shares the clients of busy nodes, because they are
+//! frozen or count the wrong interface. Such a node would hide that its cluster is full.
+//!
+//! Other kinds of load are believed, because they also change while a node gets no new clients.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::reports::NodeReports;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::steering::rerank::NodeLoadSource;
+use crate::steering::slots::SLOTS;
+use crate::topology::cluster::Cluster;
+
+/// The load from which the typical node of a cluster counts as busy.
+const BUSY_LOAD: f64 = 0.25;
+/// The fraction of the typical node's load below which a load is implausible.
+const PLAUSIBLE_FRACTION: f64 = 0.01;
+/// How long a node may take to get its first clients.
+const FILL_TIME: Duration = Duration::from_secs(60);
+/// A cluster that sheds more of its clients than this may leave a node without any.
+const MAX_SHED_FRACTION: f64 = 0.5;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ImplausibleLoadTracker(HashMap<NodeLoadSource, CounterHistory>);
+
+/// A counter since its node last got its full share of the clients.
+#[derive(Clone, Copy, Debug, Default)]
+struct CounterHistory {
+    has_been_plausible: bool,
+    implausible_time: Duration,
+}
+
+struct CounterReading {
+    load: f64,
+    weight: f64,
+}
+
+impl ImplausibleLoadTracker {
+    pub(super) fn update(
+        &mut self,
+        snapshot: &Snapshot,
+        reports: &NodeReports<'_>,
+        elapsed: Duration,
+    ) -> BTreeSet<NodeLoadSource> {
+        let mut previous = std::mem::take(&mut self.0);
+        let mut implausible = BTreeSet::new();
+        for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+            let shed_share = snapshot.rank_adjustments.shed_shares.get(&cluster.key);
+            let gets_clients = shed_share.is_none_or(|share| share.fraction <= MAX_SHED_FRACTION);
+
+            for (check, readings) in collect_readings(cluster, pools, reports) {
+                let mut by_load: Vec<&CounterReading> = readings.values().collect();
+                by_load.sort_by(|a, b| a.load.total_cmp(&b.load));
+                let typical = by_load[by_load.len() / 2];
+
+                for (node, reading) in &readings {
+                    let source = (Arc::clone(&cluster.key), Arc::clone(node), Arc::clone(check));
+                    let mut history = previous.remove(&source).unwrap_or_default();
+                    if typical.load >= BUSY_LOAD {
+                        history.update(reading, typical, gets_clients, elapsed);
+                        if history.implausible_time >= FILL_TIME {
+                            implausible.insert(source.clone());
+                        }
+                    }
+                    self.0.insert(source, history);
+                }
+            }
+        }
+        implausible
+    }
+}
+
+impl CounterHistory {
+    fn update(
+        &mut self,
+        own: &CounterReading,
+        typical: &CounterReading,
+        gets_clients: bool,
+        elapsed: Duration,
+    ) {
+        // A load above 100% may have the wrong unit.
+        let expected = typical.load.min(1.0) * (own.weight / typical.weight).min(1.0);
+        if own.load >= PLAUSIBLE_FRACTION * expected {
+            *self = CounterHistory { has_been_plausible: true, implausible_time: Duration::ZERO };
+        } else if gets_clients {
+            // A rate of exactly 0 means that the counter has already missed its usual update.
+            let has_stopped = self.has_been_plausible && own.load == 0.0;
+            self.implausible_time = if has_stopped { FILL_TIME } else { self.implausible_time + elapsed };
+        }
+    }
+}
+
+/// Returns the rates of the nodes that get their full share of the clients, by check and node key.
+fn collect_readings<'p>(
+    cluster: &Cluster,
+    pools: &'p ClusterPools,
+    reports: &NodeReports<'_>,
+) -> BTreeMap<&'p Arc<str>, BTreeMap<&'p Arc<str>, CounterReading>> {
+    let mut readings: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for target in pools.targets.iter().map(|state| &state.target) {
+        let key = &target.spec.key;
+        let node = usize::from(target.node);
+        if target.spec.check.kind.reads_counter()
+            && pools.pools.iter().any(|pool| pool.slots[node] == SLOTS)
+            && let Some(load) = reports.check_load(key)
+        {
+            let weight = cluster.nodes[node].weight.into();
+            readings.entry(&key.check).or_default().insert(&key.node, CounterReading { load, weight });
+        }
+    }
+    readings
+}
