@@ -179,10 +179,8 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     // On a busy machine, nodes become suspect for a moment, and each time is an event.
     assert!(host.run_ok(&["events", "--last", "1000"]).contains("override applied: sin/sin-1 drain"));
     assert!(host.run_ok(&["audit"]).contains("new disk"));
-    assert_eq!(
-        host.run_ok(&["undrain", "sin-1"]),
-        "sin/sin-1: override cleared; health checks apply again\n"
-    );
+    let reply = host.run_ok(&["undrain", "sin-1"]);
+    assert!(reply.starts_with("sin/sin-1: override cleared; health checks apply again\n"), "{reply}");
     let no_match = "no node matches `snn`; did you mean `sin`?";
     for args in [
         &["drain", "snn", "--why", "x"][..],

@@ -1,7 +1,5 @@
 //! Tests probes that evaluate response bodies: expected JSON values and load reports.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http_body_util::Full;
@@ -233,20 +231,16 @@ async fn key_reaches_the_server_intact_and_is_redacted_in_errors() {
 }
 
 #[tokio::test]
-async fn counter_reports_load_from_the_second_probe_on() {
-    let sent = Arc::new(AtomicU64::new(1_000));
-    let counter = sent.clone();
+async fn counter_reports_its_rate_once_the_window_is_covered() {
+    let started = std::time::Instant::now();
     let addr = start_web_server(None, move |_: BufferedRequest| {
-        let sent = counter.load(Ordering::Relaxed);
+        let sent = started.elapsed().as_micros();
         async move { ok_response(format!("sent_bytes_total {sent}\n")) }
     })
     .await;
     let series = LoadMetric::Prometheus(PrometheusSeries::parse("sent_bytes_total").unwrap());
     let prober = TestProber::new(load_check(series, 1_000_000.0, true), addr);
     assert_eq!(prober.probe().await, ("succeeded".into(), vec![]));
-    sent.fetch_add(1_000_000, Ordering::Relaxed);
-    let started = std::time::Instant::now();
-    // Samples that are too close together give no rate; the next one covers the whole interval.
     let used = loop {
         let (result, details) = prober.probe().await;
         assert_eq!(result, "succeeded");
@@ -256,8 +250,8 @@ async fn counter_reports_load_from_the_second_probe_on() {
         assert!(started.elapsed() < TEST_TIMEOUT, "no load was reported");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    assert!((0.1..=2.0).contains(&used), "{used}");
-    assert!(started.elapsed() >= Duration::from_millis(400));
+    assert!((0.7..=1.3).contains(&used), "{used}");
+    assert!(started.elapsed() >= Duration::from_secs(6));
 }
 
 #[tokio::test]

@@ -113,10 +113,10 @@ fn flags_are_read_in_any_letter_case() {
             "--reason",
             "power work",
         ]);
-        server.cli_stdout(&["drain", "sin/sin-1", "--duration", "10m", "--reason", "deployment"]);
 
         let path = format!("/overrides?target=sin/sin-1&here=&keep_scheduled={value}");
-        assert_eq!(admin_request(&server, "DELETE", &path, Some(OPERATOR_TOKEN), "").0, 200);
+        let status = admin_request(&server, "DELETE", &path, Some(OPERATOR_TOKEN), "").0;
+        assert_eq!(status, if is_kept { 404 } else { 200 }, "{value}");
         assert_eq!(server.admin_get("/overrides").contains("power work"), is_kept, "{value}");
     }
 }
