@@ -26,16 +26,12 @@ pub(crate) fn member_name(settings: &FleetConfig) -> Arc<str> {
     })
 }
 
-/// Returns this server's name in alerts. Fleet members that share a CA key usually share one steerdns.toml
-/// too, so without an `nsid` they are distinguished by their fleet names.
-pub(crate) fn alert_server_name(config: &ServerConfig) -> Arc<str> {
-    let shares_config = |settings: &&FleetConfig| settings.ca_key_file.is_some() && config.nsid.is_none();
-    config
-        .fleet
-        .as_ref()
-        .map(|fleet| &fleet.value)
-        .filter(shares_config)
-        .map_or_else(|| config.name(), member_name)
+/// Returns this server's name in alerts: its `nsid`, or else its name in its fleet.
+pub fn alert_server_name(config: &ServerConfig) -> Arc<str> {
+    match (&config.nsid, &config.fleet) {
+        (None, Some(fleet)) => member_name(&fleet.value),
+        _ => config.name(),
+    }
 }
 
 /// With a shared CA key, issues and saves the credentials if necessary. An error says how to fix missing or

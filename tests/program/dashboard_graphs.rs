@@ -35,9 +35,9 @@ fn events_timelines_and_marks_survive_a_restart() {
     server.cli_stdout(&["clear", "sin/sin-2"]);
     server.cli_stdout(&["reload"]);
     assert_eq!(
-        fetch_events(&server, "/").matches(") is down").count(),
-        0,
-        "the event buffer takes precedence"
+        fetch_events(&server, "/").matches("connect: refused").count(),
+        1,
+        "the outage is listed once"
     );
     assert!(server.stop().success());
 

@@ -24,6 +24,7 @@ use steerdns_io::admin::dashboard::render_report_html;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load;
 use steerdns_io::notifier::NotifyDestination;
+use steerdns_server::identity::alert_server_name;
 
 /// The default report period for a simulated drill, which covers the entire history.
 const DEFAULT_LOOKBACK: &str = "7d";
@@ -143,7 +144,7 @@ fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, Stri
     let notifiers = alerting
         .receivers
         .values()
-        .flat_map(|receiver| NotifyDestination::for_receiver(receiver, &server.name()));
+        .flat_map(|receiver| NotifyDestination::for_receiver(receiver, &alert_server_name(&server)));
     let test_results = notifiers.map(|notifier| {
         let reason = crate::cli::block_on(send_test_alert(&notifier))?
             .map(|(label, reason)| format!("failed to deliver {label}: {reason}"));

@@ -19,6 +19,7 @@ use steerdns_io::admin::control;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load;
 use steerdns_io::notifier::{NotifyDestination, deliver_notification};
+use steerdns_server::identity::alert_server_name;
 
 /// How long to wait for a running server, which the test does not require.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,7 +93,7 @@ impl AlertTestArgs {
         let mut all_accepted = true;
         let tested = self.receiver.as_deref().map_or(names, |name| vec![name]);
         for receiver in receivers.iter().filter(|receiver| tested.contains(&&*receiver.name)) {
-            for notifier in NotifyDestination::for_receiver(receiver, &server.name()) {
+            for notifier in NotifyDestination::for_receiver(receiver, &alert_server_name(&server)) {
                 let failure = crate::cli::block_on(send_test_alert(&notifier))?;
                 all_accepted &= failure.is_none();
                 print_stdout(format_test_result(&notifier, failure, self.format));

@@ -73,7 +73,8 @@ pub(crate) fn failover_rows(status: &ServerStatus) -> Vec<Vec<String>> {
         clusters.filter_map(|cluster| Some((&cluster.cluster, cluster.failover.as_ref()?))).collect();
     failovers.sort_by(|(_, a), (_, b)| b.before.fraction.total_cmp(&a.before.fraction));
     let rows = failovers.into_iter().map(|(cluster, failover)| {
-        vec![cluster.to_string(), format!("had {}; {}", failover.before, failover.describe_destinations())]
+        let share = failover.before.describe(failover.most_affected.as_ref());
+        vec![cluster.to_string(), format!("had {share}; {}", failover.describe_destinations())]
     });
     truncate_rows(rows.collect(), "steerdns status --format json")
 }

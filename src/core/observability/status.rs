@@ -203,6 +203,9 @@ pub struct ServiceStatus {
     pub ttl_s: u32,
     /// Whether the service has no healthy node in at least one address family.
     pub all_down: bool,
+    /// Whether the service steers no AAAA queries. Present only if `true`.
+    #[serde(rename = "ipv4_only", skip_serializing_if = "std::ops::Not::not")]
+    pub is_ipv4_only: bool,
 }
 
 /// An override that an operator set at runtime.

@@ -53,7 +53,12 @@ pub trait AdminBackend: Send + Sync {
 
     /// Predicts which clients `action` would move. Changes nothing, and fails if the change itself would be
     /// rejected. May be slow.
-    fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError>;
+    fn preview_override(
+        &self,
+        action: OverrideAction,
+        target: &str,
+        at: &str,
+    ) -> Result<OverridePreview, AdminError>;
 
     /// If the node selector `target` is given, includes only the nodes that match it.
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError>;

@@ -157,7 +157,12 @@ mod tests {
             Vec::new()
         }
 
-        fn preview_override(&self, _: OverrideAction, _: &str) -> Result<OverridePreview, AdminError> {
+        fn preview_override(
+            &self,
+            _: OverrideAction,
+            _: &str,
+            _: &str,
+        ) -> Result<OverridePreview, AdminError> {
             Err(AdminError::not_found("no nodes"))
         }
 

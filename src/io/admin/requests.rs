@@ -75,7 +75,7 @@ pub struct OverrideRequest {
     #[serde(default, rename = "for")]
     pub length: String,
     /// When the override starts, such as `2027-01-10 02:00`, in UTC unless an offset is given. If empty, it
-    /// starts now.
+    /// starts now. With `clear`, it selects only the override with this `begins`, or with none if it is `now`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub at: String,
     /// Whether the override applies only to this nameserver instead of the whole fleet.

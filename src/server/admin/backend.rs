@@ -168,6 +168,8 @@ impl AdminBackend for ServerBackend {
         let fleet = self.handle.fleet.status_json();
         let snapshot = arc_swap::Guard::into_inner(self.context.snapshot_cell.load());
         let mut status = ServerStatus { fleet, ..self.context.stats.build_status(&snapshot, Instant::now()) };
+        status.server =
+            status.server.or_else(|| self.handle.fleet.get().map(|fleet| fleet.name().to_string()));
         self.handle.add_drain_progress(&snapshot, &mut status.overrides);
         status
     }
@@ -179,8 +181,13 @@ impl AdminBackend for ServerBackend {
         overrides
     }
 
-    fn preview_override(&self, action: OverrideAction, target: &str) -> Result<OverridePreview, AdminError> {
-        self.handle.preview_override(action, target)
+    fn preview_override(
+        &self,
+        action: OverrideAction,
+        target: &str,
+        at: &str,
+    ) -> Result<OverridePreview, AdminError> {
+        self.handle.preview_override(action, target, at)
     }
 
     fn nodes(&self, target: Option<&str>) -> Result<Vec<TargetStatus>, AdminError> {

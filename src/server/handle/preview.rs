@@ -16,6 +16,7 @@ impl ServerHandle {
         &self,
         action: OverrideAction,
         target: &str,
+        at: &str,
     ) -> Result<OverridePreview, AdminError> {
         let request = OverrideRequest {
             target: target.into(),
@@ -23,7 +24,7 @@ impl ServerHandle {
             why: "preview".into(),
             who: String::new(),
             length: String::new(),
-            at: String::new(),
+            at: at.into(),
             here: false,
             yes: false,
             keep_scheduled: false,

@@ -53,12 +53,20 @@ pub(super) fn prepare_clear(
     if !cleared.is_empty() {
         // Two members, or an earlier release, may have stored another spelling too.
         let twin = target.find_among(remaining.iter().map(|entry| &entry.target));
+        let has_other =
+            overrides.active_overrides().any(|entry| entry.target == *target && !is_in_scope(&entry));
         lines.push(match twin.or(bound.filter(|earlier| *earlier != target)) {
             Some(other) => format!("{target}: override cleared; the override on `{other}` still applies"),
+            None if has_other => format!("{target}: override cleared; its other override still applies"),
             None => format!("{target}: override cleared; health checks apply again"),
         });
     }
-    for entry in overrides.scheduled_overrides().filter(|entry| entry.target == *target) {
+
+    // The history stores only the first line.
+    let mut scheduled: Vec<_> =
+        overrides.scheduled_overrides().filter(|entry| entry.target == *target).collect();
+    scheduled.sort_by_key(|entry| !scope.includes(entry.identity()));
+    for entry in scheduled {
         let verb = if scope.includes(entry.identity()) { "canceled" } else { "kept" };
         let start = entry.scheduled_start.map(|start| start_time::format_start_time(start.unix_ms));
         let kind = entry.kind.keyword();
@@ -73,6 +81,7 @@ pub(super) fn prepare_clear(
 
 fn describe_missing_override(target: &NodeSelector, scope: ClearScope, existing: &[&NodeSelector]) -> String {
     match scope {
+        ClearScope::Starting(_) => format!("this override of `{target}` has already ended"),
         _ if !existing.is_empty() => {
             format!("no override found for `{target}`; overrides exist for {}", format_target_list(existing))
         }

@@ -24,6 +24,7 @@ use steerdns_core::authority::plan::ServiceGroup;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::text::{format_count, format_time_span, join_truncated, to_single_line};
+use steerdns_core::base::time::{duration_to_millis, parse_rfc3339};
 use steerdns_core::health::overrides::{
     ClearScope, MAX_OVERRIDES, MAX_TEXT_CHARS, NodeSelector, OverrideChange, OverrideStore, RuntimeOverride,
     ScheduledStart,
@@ -133,8 +134,16 @@ pub(crate) fn validate_request(
     if verdict == "clear" {
         let scope = match (request.here, request.keep_scheduled) {
             (true, true) => return Err("`keep_scheduled` cannot be combined with `here`".into()),
+            (false, false) if request.at == "now" => ClearScope::Starting(None),
+            (false, false) if !request.at.is_empty() => {
+                let invalid =
+                    || format!("invalid time `{}`: expected an override's `begins`, or `now`", request.at);
+                ClearScope::Starting(Some(duration_to_millis(
+                    parse_rfc3339(&request.at).ok_or_else(invalid)?,
+                )))
+            }
             (true, false) => ClearScope::Local(u64::MAX),
-            (false, true) => ClearScope::StartedBy(u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX)),
+            (false, true) => ClearScope::StartedBy(duration_to_millis(unix_time)),
             (false, false) => ClearScope::All,
         };
         return Ok(OverrideChange::Clear(target, scope));

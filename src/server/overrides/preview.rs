@@ -105,16 +105,17 @@ pub(crate) fn simulate_change(
 /// and whether it is removed.
 fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -> Vec<String> {
     let overrides = publisher.overrides();
-    let (active_verb, scheduled_verb) = match change {
-        OverrideChange::Set(_) => ("supersedes", "keeps"),
-        OverrideChange::Clear(..) => ("removes", "cancels"),
-    };
-    let active = overrides.active_overrides().map(|entry| (active_verb, "active", entry));
-    let scheduled = overrides.scheduled_overrides().map(|entry| (scheduled_verb, "scheduled", entry));
+    let active = overrides.active_overrides().map(|entry| ("removes", "active", entry));
+    let scheduled = overrides.scheduled_overrides().map(|entry| ("cancels", "scheduled", entry));
     let existing = active.chain(scheduled).filter(|(_, _, entry)| entry.target == *change.target());
     existing
         .take(MAX_LISTED_TARGETS)
-        .map(|(verb, stage, entry)| {
+        .map(|(removal, stage, entry)| {
+            let verb = match change {
+                OverrideChange::Set(_) if stage == "active" => "supersedes",
+                OverrideChange::Clear(_, scope) if scope.includes(entry.identity()) => removal,
+                _ => "keeps",
+            };
             let RuntimeOverride { kind, operator, reason, .. } = &**entry;
             format!("This {verb} the {stage} `{}` override that {operator} set ({reason}).", kind.keyword())
         })

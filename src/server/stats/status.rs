@@ -1,13 +1,14 @@
 //! Builds the responses of `/status`, `/nodes` and `/overrides`.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{ServerStats, all_down_services};
 use steerdns_core::authority::answer::metrics::QueryTotals;
 use steerdns_core::authority::impact::last_resort::LastResortMembers;
-use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::plan::{Plan, RouteAnswer};
 use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -296,11 +297,16 @@ fn zone_statuses(snapshot: &Snapshot) -> Vec<status::ZoneStatus> {
 fn service_statuses(snapshot: &Snapshot) -> Vec<status::ServiceStatus> {
     let plan = &snapshot.plan;
     let down = all_down_services(snapshot);
+    let ipv6_routes =
+        plan.routes.iter().filter(|route| route.family == IpFamily::V6 || route.answer == RouteAnswer::Alias);
+    let dual_stack: HashSet<ServiceId> = ipv6_routes.map(|route| route.service).collect();
+
     let services = plan.services.iter().zip(0..).map(|(service, id)| status::ServiceStatus {
         service: service.owner.to_string(),
         policy: Arc::clone(&service.policy_key),
         ttl_s: service.ttl_secs,
         all_down: down.contains(&ServiceId(id)),
+        is_ipv4_only: !dual_stack.contains(&ServiceId(id)),
     });
     services.collect()
 }

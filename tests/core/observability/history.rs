@@ -37,7 +37,7 @@ fn period(since_secs: u64, until_secs: u64) -> ReportPeriod {
 
 /// Returns a configuration in which all clients prefer `sin`, then `fra`, then `gru`. `sin_keys` is added to
 /// the `sin` table.
-fn config_files(sin_keys: &str) -> MemoryFiles {
+pub(super) fn config_files(sin_keys: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     let geoip = "[geoip]\nbuiltin = 'countries'\ndatabases = [\"nowhere.mmdb\"]\n";
     files.insert("steerdns.toml", &format!("listen = [\"127.0.0.1:5300\"]\n{geoip}"));
@@ -104,7 +104,7 @@ impl RecordedServer {
     }
 
     /// Advances time by `seconds`, and records a snapshot every second.
-    fn advance_secs(&mut self, seconds: u64) {
+    pub(super) fn advance_secs(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.record_snapshot();
             self.sim.advance(secs(1));
@@ -112,7 +112,7 @@ impl RecordedServer {
         self.record_snapshot();
     }
 
-    fn apply_to_targets(
+    pub(super) fn apply_to_targets(
         &mut self,
         selector: &str,
         action: fn(&mut SimServer, &steerdns_core::health::target::ProbeTarget),

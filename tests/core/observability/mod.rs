@@ -5,6 +5,7 @@ mod events;
 mod explain_consistency;
 pub(crate) mod history;
 mod live_prediction;
+mod outage_views;
 mod override_preview;
 mod path_incidents;
 mod prediction;

@@ -381,7 +381,8 @@ impl<'d> ObservedServer<'d> {
             let is_served = |index: &usize| self.seconds[*index].is_served[cluster][node];
             let removed = (down..up.unwrap_or(self.seconds.len())).find(|index| !is_served(index));
             assert_eq!(failure.out.map(|out| out.0), removed.map(to_unix_ms), "{context}: {failure:?}");
-            let removal_s = removed.map(|index| (to_unix_ms(index) - since_ms) as f64 / 1000.0);
+            // Without an override, only failing open delays a removal, and that time does not count.
+            let removal_s = removed.and(failure.detection_s);
             assert_eq!((failure.removal_s, failure.stayed), (removal_s, removed.is_none()), "{context}");
         }
     }

@@ -158,6 +158,32 @@ fn last<T>(points: &[T], count: usize) -> &[T] {
 }
 
 #[test]
+fn share_of_address_space_names_the_service_that_the_mean_understates() {
+    let mut server = SampledServer::start();
+    server.fail("sin");
+    server.run(1, &[]);
+    let alone = server.shares.failovers["sin"].before.fraction;
+    assert!(!server.alert_summary().contains("across all services"), "{}", server.alert_summary());
+
+    let ingest = "[cluster.in]\nplace = [1, 1]\ncheck = \"edge\"\nnode.in-1 = [\"192.0.2.99\"]\n";
+    let mut files = config_files(&format!("{CLUSTERS}{ingest}"));
+    let services =
+        "[service.play]\nclusters = [\"sin\", \"fra\", \"sea\"]\n[service.ingest]\nclusters = [\"in\"]\n";
+    files.insert("zones/live.example.com.toml", services);
+    let mut server = SampledServer { sim: SimServer::start(&files).unwrap(), ..SampledServer::start_cold() };
+    server.sim.bring_all_up();
+    server.fail("sin");
+    server.run(1, &[]);
+
+    let percent = 100.0 * alone;
+    let expected = format!(
+        "{:.1}% of address space across all services ({percent:.1}% for play.live.example.com A)",
+        percent / 2.0
+    );
+    assert!(server.alert_summary().contains(&expected), "{expected}: {}", server.alert_summary());
+}
+
+#[test]
 fn failover_shows_in_answers_and_health() {
     let mut server = SampledServer::start();
     server.counters.probes.insert("sin".into(), (3, Duration::from_millis(30)));

@@ -25,6 +25,13 @@ fn dashboard_is_readable_and_searchable_with_500_clusters_and_5000_nodes() {
     run_browser_script("dashboard_scale.js");
 }
 
+#[test]
+fn dashboard_of_a_fleet_member_stays_truthful_behind_nginx() {
+    if are_installed(&["/usr/sbin/nginx"]) {
+        run_browser_script("dashboard_incident.js");
+    }
+}
+
 /// Runs the browser test in the file `name` in this directory, and panics if it fails. Skips the test if the
 /// browser or its driver is not installed.
 fn run_browser_script(name: &str) {

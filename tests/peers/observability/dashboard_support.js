@@ -82,4 +82,4 @@ function runTest(main) {
   });
 }
 
-module.exports = { PHONE, launchBrowser, listRows, openPage, program, reviewPage, runTest, screenshot, waitForLine, waitForRows };
+module.exports = { PHONE, launchBrowser, listRows, openPage, program, reviewPage, runTest, screenshot, screenshotDir, waitForLine, waitForRows };

@@ -3,10 +3,43 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::client_weights::list_address_share;
 use super::displaced::{ClientGroup, find_displacements};
+use super::text::format_percent;
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::ClusterId;
+
+/// A service's share is named next to the mean of all services if it is this many times as large.
+const NOTABLE_SHARE_RATIO: f64 = 1.2;
+
+/// A share of address space in the service and address family in which it is largest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ServiceShare {
+    /// Such as `play.live.example.com A`.
+    pub service: String,
+    pub fraction: f64,
+}
+
+impl ServiceShare {
+    /// Returns `None` unless `fraction` is well above the `mean` of all services.
+    pub(super) fn if_notable(
+        services: &[String],
+        rtype: &str,
+        fraction: f64,
+        mean: f64,
+    ) -> Option<ServiceShare> {
+        let name = services.first()?.trim_end_matches('.');
+        let is_notable = fraction > NOTABLE_SHARE_RATIO * mean;
+        is_notable.then(|| ServiceShare { service: format!("{name} {rtype}"), fraction })
+    }
+
+    /// Returns the words that follow the mean, with a leading space.
+    pub fn qualify_mean(&self) -> String {
+        format!(" across all services ({} for {})", format_percent(self.fraction), self.service)
+    }
+}
 
 /// Shares of all geolocated addresses, by cluster name. IPv4 and IPv6 count for half each, and services count
 /// by their demand.
@@ -14,6 +47,8 @@ use crate::topology::cluster::ClusterId;
 pub(crate) struct AddressSpaceShares {
     /// The addresses whose first choice each cluster is.
     pub(crate) preferred: BTreeMap<Arc<str>, f64>,
+    /// Only for the clusters that are much more important to one service than `preferred` says.
+    pub(crate) largest: BTreeMap<Arc<str>, ServiceShare>,
     /// The addresses that each cluster gets now.
     pub(crate) served: BTreeMap<Arc<str>, f64>,
     /// The addresses that do not get healthy nodes of their first choice, by that choice and by the cluster
@@ -26,12 +61,21 @@ impl AddressSpaceShares {
         let plan = &*snapshot.plan;
         let groups = ClientGroup::collect_steering(&[snapshot]);
         let mut weights = vec![0.0; plan.inventory.clusters.len()];
+        let mut largest: BTreeMap<ClusterId, (f64, &ClientGroup)> = BTreeMap::new();
         for group in &groups {
             let service = group.view(snapshot);
             let map = &plan.map(group.route.map).policy_map;
+            let mut fractions: BTreeMap<ClusterId, f64> = BTreeMap::new();
             for (index, list) in (0..).zip(&map.lists) {
                 if let Some(first) = list.clusters.iter().find(|id| service.has_nodes(**id)) {
-                    weights[usize::from(first.0)] += group.demand * list_address_share(map, index);
+                    *fractions.entry(*first).or_default() += list_address_share(map, index);
+                }
+            }
+
+            for (id, fraction) in fractions {
+                weights[usize::from(id.0)] += group.demand * fraction;
+                if largest.get(&id).is_none_or(|(other, _)| fraction > *other) {
+                    largest.insert(id, (fraction, group));
                 }
             }
         }
@@ -44,7 +88,14 @@ impl AddressSpaceShares {
         let name = |id: ClusterId| Arc::clone(&plan.inventory.cluster(id).key);
         let preferred: BTreeMap<Arc<str>, f64> =
             plan.inventory.ids().zip(weights).map(|(id, weight)| (name(id), weight / total)).collect();
-        let mut shares = AddressSpaceShares { served: preferred.clone(), preferred, moves: BTreeMap::new() };
+        let mut shares =
+            AddressSpaceShares { served: preferred.clone(), preferred, ..AddressSpaceShares::default() };
+        for (id, (fraction, group)) in largest {
+            let mean = shares.preferred[&name(id)];
+            let share = ServiceShare::if_notable(&group.services, group.route.rtype_name(), fraction, mean);
+            shares.largest.extend(share.map(|share| (name(id), share)));
+        }
+
         for displaced in find_displacements(snapshot, &groups) {
             let share = groups[displaced.client_group].demand * displaced.share / total;
             *shares.served.entry(name(displaced.from)).or_default() -= share;

@@ -29,7 +29,7 @@
 //! Both snapshots choose clusters with the same code as the query path, so the analysis cannot disagree with
 //! real answers.
 
-pub(crate) mod address_shares;
+pub mod address_shares;
 mod assignment;
 pub mod baseline;
 pub mod change;

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::address_shares::ServiceShare;
 use super::assignment::FAIL_OPEN_LABEL;
 use super::report::{
     ClusterLoadImpact, DegradedCluster, FailoverMove, ImpactReport, QueryImpact, ServiceImpact,
@@ -30,7 +31,12 @@ impl ImpactReport {
             0.0 => "no clients move to another cluster".into(),
             moved => {
                 let weighted = self.format_weighted(moved, |impact| impact.moved);
-                format!("{} of clients{weighted} move to another cluster", format_percent(moved))
+                let largest = self.services.iter().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
+                let largest = largest.and_then(|impact| {
+                    ServiceShare::if_notable(&impact.services, impact.family, impact.moved.share, moved)
+                });
+                let scope = largest.map(|share| share.qualify_mean()).unwrap_or_default();
+                format!("{} of clients{weighted} move to another cluster{scope}", format_percent(moved))
             }
         };
         let _ = write!(text, ": {moved}");

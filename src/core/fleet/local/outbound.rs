@@ -14,7 +14,9 @@ use crate::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
 use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::members::FleetMember;
 use crate::fleet::signing::{Base64Bytes, MemberSigner, MemberVerifier};
-use crate::health::overrides::{ClearScope, FleetStamp, OverrideChange, RuntimeOverride};
+use crate::health::overrides::{
+    ClearScope, FleetStamp, NodeSelector, OverrideChange, OverrideIdentity, RuntimeOverride,
+};
 
 /// A command newer than this is sent [directly](GossipPriority::Immediate) to the peers.
 pub(super) const DIRECT_SEND_MAX_AGE: Duration = Duration::from_secs(60);
@@ -94,9 +96,7 @@ impl LocalMember {
             }
             OverrideChange::Clear(_, ClearScope::Local(_)) => Vec::new(),
             OverrideChange::Clear(target, scope) => {
-                let last_start_ms =
-                    if let ClearScope::StartedBy(unix_ms) = scope { *unix_ms } else { u64::MAX };
-                let commands = self.clear_commands(&target.to_string(), last_start_ms, time.unix_ms());
+                let commands = self.clear_commands(target, *scope, time.unix_ms());
                 commands.into_iter().map(|command| self.issue_command(command, issuer, time)).collect()
             }
         }
@@ -295,19 +295,23 @@ impl LocalMember {
         signed.envelope.subject
     }
 
-    /// Returns one command for the immediate override of `target`, and one for each scheduled override.
-    fn clear_commands(&self, target: &str, last_start_ms: u64, now_ms: u64) -> Vec<FleetCommand> {
+    /// Returns one command for each override of `selector` that `scope` includes.
+    fn clear_commands(&self, selector: &NodeSelector, scope: ClearScope, now_ms: u64) -> Vec<FleetCommand> {
+        let target = &selector.to_string();
+        let includes = |start_unix_ms| {
+            scope.includes(OverrideIdentity { target: selector, is_fleet_wide: true, start_unix_ms })
+        };
         let scheduled = self.commands.commands().filter_map(|signed| match &signed.envelope.command {
             FleetCommand::Scheduled { target: scheduled_target, from_ms, until_ms, .. }
                 if scheduled_target == target
-                    && *from_ms <= last_start_ms
+                    && includes(Some(*from_ms))
                     && until_ms.is_none_or(|until| until > now_ms) =>
             {
                 signed.envelope.command.cancellation()
             }
             _ => None,
         });
-        let immediate = FleetCommand::clear_override(target.into(), None);
-        [immediate].into_iter().chain(scheduled).collect()
+        let immediate = includes(None).then(|| FleetCommand::clear_override(target.clone(), None));
+        immediate.into_iter().chain(scheduled).collect()
     }
 }

@@ -19,6 +19,8 @@ pub enum ClearScope {
     /// The fleet override scheduled for this Unix time, in milliseconds. `None` selects the one that took
     /// effect immediately.
     Fleet(Option<u64>),
+    /// Like `Fleet`, but also a local override.
+    Starting(Option<u64>),
     /// All overrides of the target, except those that start after this Unix time, in milliseconds.
     StartedBy(u64),
     /// All overrides of the target.
@@ -61,6 +63,7 @@ impl ClearScope {
             ClearScope::Fleet(start_unix_ms) => {
                 identity.is_fleet_wide && identity.start_unix_ms == start_unix_ms
             }
+            ClearScope::Starting(start_unix_ms) => identity.start_unix_ms == start_unix_ms,
             ClearScope::StartedBy(unix_ms) => identity.start_unix_ms.is_none_or(|start| start <= unix_ms),
             ClearScope::All => true,
         }
@@ -71,7 +74,7 @@ impl ClearScope {
         match self {
             ClearScope::Local(_) => ClearScope::Local(unix_ms),
             ClearScope::All => ClearScope::StartedBy(unix_ms),
-            ClearScope::Fleet(_) | ClearScope::StartedBy(_) => self,
+            ClearScope::Fleet(_) | ClearScope::Starting(_) | ClearScope::StartedBy(_) => self,
         }
     }
 

@@ -192,6 +192,9 @@ pub struct TargetOutage {
     /// When the address was removed from the DNS responses that depend on the check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub out_ms: Option<u64>,
+    /// For how long before `out_ms` only failing open kept the address in rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fail_open_ms: Option<u64>,
     /// When the target recovered, or was removed from the configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub up_ms: Option<u64>,

@@ -21,6 +21,7 @@ const FAILURE_RETENTION: Duration = Duration::from_secs(10);
 /// The note on an outage that ended without a recovery.
 const REMOVED_TARGET_NOTE: &str =
     "the outage ended when the node was removed or its health check was changed";
+const FAIL_OPEN_REASON: &str = " because no healthy cluster was available to its clients (fail open)";
 
 /// The pools whose nodes are served although they are down, by cluster and pool kind.
 pub type FailOpenPools = BTreeSet<(ClusterId, u16)>;
@@ -44,6 +45,8 @@ struct TargetOutageTracker {
     status_since: Option<Instant>,
     /// When the target became suspect.
     suspect_since_ms: Option<u64>,
+    /// Since when only failing open has kept the address from its first removal.
+    fail_open_since_ms: Option<u64>,
     outage: Option<TargetOutage>,
 }
 
@@ -133,11 +136,13 @@ impl TargetOutageTracker {
 
         let is_same_verdict =
             self.status_since.replace(state.health.status.since) == Some(state.health.status.since);
-        if state.effective_verdict != Verdict::Down
-            && (state.health.status.verdict != Verdict::Down || state.is_needed)
-        {
-            self.was_in_rotation =
-                state.effective_verdict != Verdict::Unknown && !observation.is_withdrawn_by_override();
+        let is_up = state.effective_verdict != Verdict::Down
+            && (state.health.status.verdict != Verdict::Down || state.is_needed);
+        if is_up || state.has_recovered {
+            self.fail_open_since_ms = None;
+            self.was_in_rotation = is_up
+                && state.effective_verdict != Verdict::Unknown
+                && !observation.is_withdrawn_by_override();
             self.suspect_since_ms = match (state.health.status.verdict, state.effective_verdict) {
                 (Verdict::Suspect { .. }, _) => Some(time.unix_ms_at(state.health.status.since)),
                 (_, Verdict::Suspect { .. }) => self.suspect_since_ms.or(Some(time.unix_ms)),
@@ -169,7 +174,14 @@ impl TargetOutageTracker {
 
         let is_out_of_rotation = outage.out_ms.is_some() || outage.was_out;
         outage.optional |= !is_out_of_rotation && observation.is_check_optional();
-        let note = match observation.still_served_reason() {
+        let reason = observation.still_served_reason();
+        if !is_out_of_rotation && reason == Some(FAIL_OPEN_REASON) {
+            self.fail_open_since_ms.get_or_insert(time.unix_ms);
+        } else if let Some(since_ms) = self.fail_open_since_ms.take() {
+            *outage.fail_open_ms.get_or_insert(0) += time.unix_ms.saturating_sub(since_ms);
+        }
+
+        let note = match reason {
             Some(reason) if !is_out_of_rotation => Some(format!("remained in rotation{reason}")),
             Some(reason) if state.effective_verdict == Verdict::Down => {
                 Some(format!("returned to rotation{reason}"))
@@ -188,9 +200,7 @@ impl TargetOutageTracker {
         if self.outage != before { self.outage.clone() } else { None }
     }
 
-    /// `is_same_verdict` is true if the target's status is unchanged since the last snapshot. If that
-    /// status is down, the outage starts only now because the address was kept in rotation until other nodes
-    /// in its cluster recovered.
+    /// `is_same_verdict` is true if the target's status is unchanged since the last snapshot.
     fn start_outage(&mut self, observation: &TargetObservation<'_>, is_same_verdict: bool) -> TargetOutage {
         let TargetObservation { state, time, .. } = *observation;
         let spec = &state.target.spec;
@@ -198,8 +208,8 @@ impl TargetOutageTracker {
         let cause = status.current_cause().map(|cause| sanitize_line(&cause.to_string()));
         let is_down = status.verdict == Verdict::Down;
 
-        // The target was served despite its hold-down, and other nodes of its cluster have now recovered.
-        let is_released = is_down && is_same_verdict;
+        // The target was served although some of its probes fail, and other nodes of its cluster have now recovered.
+        let is_released = is_down && is_same_verdict && status.is_partially_failing();
         let note = match (is_released, state.health.hold_down_until.filter(|until| *until > time.instant)) {
             (true, _) => Some("removed from rotation again after other nodes in the cluster recovered"),
             (false, Some(_)) => Some("in hold-down because of flapping"),
@@ -212,12 +222,9 @@ impl TargetOutageTracker {
             address: spec.format_address(),
             check: spec.key.check.to_string(),
             cause: cause.unwrap_or_else(|| "marked down by a quorum of nameservers".into()),
-            failed_ms: self
-                .suspect_since_ms
-                .take()
-                .filter(|_| !status.is_partially_failing() && !is_released),
+            failed_ms: self.suspect_since_ms.take().filter(|_| !status.is_partially_failing()),
             // A verdict from before a restart keeps its age.
-            down_ms: if is_down && !self.was_in_rotation && !is_released {
+            down_ms: if is_down && !self.was_in_rotation && !is_same_verdict {
                 time.unix_ms_at(status.since)
             } else {
                 time.unix_ms
@@ -308,7 +315,7 @@ impl TargetObservation<'_> {
 
         Some(match (is_chosen, is_last_resort) {
             (false, false) => return None,
-            (false, true) => " because no healthy cluster was available to its clients (fail open)",
+            (false, true) => FAIL_OPEN_REASON,
             _ if self.override_kind() == Some(OverrideKind::Up) => " because an override forced it up",
             _ if self.state.effective_verdict == Verdict::Down => {
                 " because the node was still considered healthy based on its other health checks"

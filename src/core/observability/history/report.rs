@@ -377,8 +377,8 @@ fn summarize_node_failure(
     let outages = || episode.iter().map(|(.., outage)| outage.value);
     let in_rotation = || outages().filter(|outage| !outage.was_out && !outage.optional);
     let detection_ms = |outage: &TargetOutage| Some(outage.down_ms.saturating_sub(outage.failed_ms?));
-    let removal_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.failed_ms?));
-    let undetected_ms = |outage: &TargetOutage| Some(outage.out_ms?.saturating_sub(outage.alive_ms?));
+    let removal_ms = |outage: &TargetOutage| time_to_removal_ms(outage, outage.failed_ms?);
+    let undetected_ms = |outage: &TargetOutage| time_to_removal_ms(outage, outage.alive_ms?);
     let is_late = |outage: &TargetOutage| {
         undetected_ms(outage)
             .or(removal_ms(outage))
@@ -415,6 +415,11 @@ fn summarize_node_failure(
         notes: outages().flat_map(|outage| outage.notes.iter().cloned()).collect(),
         servers: episode_servers(episode),
     }
+}
+
+/// Omits the time of failing open, in which a removal would have helped no client.
+fn time_to_removal_ms(outage: &TargetOutage, since_ms: u64) -> Option<u64> {
+    Some(outage.out_ms?.saturating_sub(since_ms).saturating_sub(outage.fail_open_ms.unwrap_or(0)))
 }
 
 /// The result is sorted by start time, and then by descending share of clients.

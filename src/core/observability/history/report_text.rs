@@ -155,7 +155,8 @@ impl ReportSectionBuilder<'_> {
         let columns = ["Cluster", "Nodes", "Cause", "Time to removal", "Detection target", "Downtime"];
         let mut section = self.build_section("Node failures", &columns, rows.collect(), "");
         let note = "Time to removal is measured from the first failed probe to the node's removal from rotation. \
-     Values in parentheses are measured from the last successful probe instead.";
+     Values in parentheses are measured from the last successful probe instead. Neither includes time in which \
+     a service failed open.";
         section.remarks.push(note.into());
         section
     }

@@ -8,9 +8,10 @@ use super::sample::{ClusterSample, HealthyNodeCount, SERIES_RCODES, SampledClust
 use super::store::SeriesStore;
 use crate::authority::answer::counter_ids::CounterRegistry;
 use crate::authority::answer::metrics::QueryTotals;
-use crate::authority::snapshot::Snapshot;
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::stats::HealthStats;
+use crate::health::verdict::Verdict;
 use crate::observability::alert::display_state::{DisplayState, collect_node_states};
 use crate::observability::shares::ClusterShares;
 use crate::observability::shares::tracker::{ClusterAnswers, ShareTracker};
@@ -127,7 +128,8 @@ impl SeriesSampler {
         }
         // Otherwise every restart would look like an outage of all nodes.
         self.health = (!snapshot.is_warming_up).then(|| {
-            collect_node_states(snapshot).iter().map(|nodes| summarize_health(&nodes.states)).collect()
+            let clusters = collect_node_states(snapshot).into_iter().zip(&snapshot.pools);
+            clusters.map(|(nodes, pools)| summarize_health(nodes.states, pools)).collect()
         });
     }
 
@@ -154,11 +156,20 @@ impl SeriesSampler {
     }
 }
 
-/// A suspect node counts as up, or one lost probe would mark half an hour of the week's graph.
-fn summarize_health(nodes: &[DisplayState]) -> SampledClusterHealth {
-    let confirm =
-        |state: &DisplayState| if *state == DisplayState::Suspect { DisplayState::Up } else { *state };
-    let nodes: Vec<DisplayState> = nodes.iter().map(confirm).collect();
+/// A suspect node counts as up, or one lost probe would mark half an hour of the week's graph. So does one whose outage
+/// is over.
+fn summarize_health(mut nodes: Vec<DisplayState>, pools: &ClusterPools) -> SampledClusterHealth {
+    let mut has_recovered = HashMap::new();
+    for state in pools.targets.iter().filter(|state| state.effective_verdict == Verdict::Down) {
+        *has_recovered.entry(usize::from(state.target.node)).or_insert(true) &= state.has_recovered;
+    }
+    for (index, state) in nodes.iter_mut().enumerate() {
+        let is_down = matches!(state, DisplayState::Down | DisplayState::PartlyDown);
+        if *state == DisplayState::Suspect || is_down && has_recovered.get(&index) == Some(&true) {
+            *state = DisplayState::Up;
+        }
+    }
+
     let healthy =
         nodes.iter().filter(|state| matches!(state, DisplayState::Up | DisplayState::HeldUp)).count();
     let total = nodes.iter().filter(|state| **state != DisplayState::Unused).count();

@@ -6,12 +6,13 @@
 
 pub mod tracker;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::authority::impact::address_shares::ServiceShare;
 use crate::authority::impact::text::format_percent;
 use crate::authority::snapshot::ClusterPools;
 use crate::steering::choose::PoolStatus;
@@ -50,6 +51,16 @@ pub struct ClusterShare {
     pub of: ClusterShareBasis,
 }
 
+impl ClusterShare {
+    /// A share of address space is a mean of all services, so this also names the `largest` part of it.
+    pub fn describe(self, largest: Option<&ServiceShare>) -> String {
+        match (self.of, largest) {
+            (ClusterShareBasis::AddressSpace, Some(largest)) => format!("{self}{}", largest.qualify_mean()),
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for ClusterShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", format_percent(self.fraction), self.of.label())
@@ -61,6 +72,9 @@ impl fmt::Display for ClusterShare {
 pub struct ClusterFailover {
     /// The cluster's share of all traffic before it left rotation.
     pub before: ClusterShare,
+    /// The service that depends most on the cluster, if the mean of all services understates that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub most_affected: Option<ServiceShare>,
     /// The clusters that took over the most, largest first. Empty if no other cluster took over.
     pub to: Vec<FailoverDestination>,
     /// What the fractions in `to` are fractions of.
@@ -116,6 +130,8 @@ pub struct ClusterShares {
     pub recent_queries: QueryShareWindow,
     /// The share of each cluster, by name.
     pub current: HashMap<Arc<str>, ClusterShare>,
+    /// [`ClusterFailover::most_affected`], also for the clusters in rotation.
+    pub most_affected: BTreeMap<Arc<str>, ServiceShare>,
     /// The clusters that are out of rotation and would otherwise have traffic, by name.
     pub failovers: HashMap<Arc<str>, ClusterFailover>,
 }

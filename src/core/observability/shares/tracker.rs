@@ -238,6 +238,7 @@ impl ShareTracker {
             window,
             recent_queries,
             current: names().map(|name| (Arc::clone(name), share_of(name))).collect(),
+            most_affected: self.address_space.largest.clone(),
             failovers: failovers.collect(),
         }
     }
@@ -264,7 +265,8 @@ impl ShareTracker {
         to.retain(|destination| destination.cluster != *name);
         to.sort_by(|a, b| b.fraction.total_cmp(&a.fraction));
         to.truncate(MAX_DESTINATIONS);
-        ClusterFailover { before: outage.before, to, to_of }
+        let most_affected = self.address_space.largest.get(name).cloned();
+        ClusterFailover { before: outage.before, most_affected, to, to_of }
     }
 }
 

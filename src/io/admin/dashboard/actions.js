@@ -1,6 +1,6 @@
 // Shows the drain and clear forms in a dialog. Without this script, each link opens its form as a page.
 {
-  const REMEMBER_MS = 15 * 60 * 1000, RESPONSE_TIMEOUT_MS = 60000;
+  const REMEMBER_MS = 15 * 60 * 1000, RESPONSE_TIMEOUT_MS = 60000, SLOW_MS = 1000;
   const dialog = document.createElement("dialog");
   dialog.id = "action-dialog";
   dialog.setAttribute("aria-labelledby", "action-title");
@@ -88,6 +88,20 @@
     form.prepend(error);
   };
 
+  /**
+   * Shows a message of this script in the dialog.
+   * @param {string} title
+   * @param {string} message
+   */
+  const showNotice = (title, message) => {
+    const content = Object.assign(document.createElement("div"), { id: "action" });
+    content.innerHTML = `<h2 id="action-title"></h2><p id="action-effect" class="notice" role="alert"></p>
+      <div class="buttons"><button data-close>Close</button></div>`;
+    content.children[0].textContent = title;
+    content.children[1].textContent = message;
+    show(content);
+  };
+
   document.addEventListener("click", async (event) => {
     const target = /** @type {Element} */ (event.target);
     if (target.closest("#forget-token")) return remember(undefined);
@@ -97,13 +111,16 @@
     const request = ++latestRequest;
     const path = /** @type {string} */ (link.getAttribute("href"));
     [opener, openerTarget] = [link, link.dataset.action];
+    const title = /** @type {string} */ (link.ariaLabel);
+    const slowTimer = setTimeout(() => request === latestRequest && showNotice(title, "Waiting for the server to respond…"), SLOW_MS);
     try {
       const { content } = await load(path);
       if (request === latestRequest) show(content);
-    } catch {
-      // The page of its own shows the error, or prompts for a login.
-      if (request === latestRequest) location.assign(path);
+    } catch (error) {
+      const { message } = /** @type {Error} */ (error);
+      if (request === latestRequest) showNotice(title, `Error: the request failed (${message}). Nothing was changed.`);
     }
+    clearTimeout(slowTimer);
   });
 
   dialog.addEventListener("click", (event) => {
@@ -129,10 +146,14 @@
     const body = new URLSearchParams(/** @type {string[][]} */ ([...new FormData(form)]));
     body.set("token", token);
     dialog.ariaBusy = "true";
+    const slowTimer = setTimeout(() => showError(form, "Waiting for the server to confirm the change…"), SLOW_MS * 5);
     try {
       const { status, content, isResult } = await load(path, { method: "POST", body });
       if (status === 403 || status === 429) remember(undefined);
       else if (isResult && shouldRemember) remember(token);
+      // The server does not repeat a reason with a long word, such as a ticket's URL, because that could be a token.
+      const reason = /** @type {HTMLInputElement | null} */ (content.querySelector("[name=why]"));
+      if (reason && !body.get("why")?.includes(token)) reason.value = body.get("why") ?? "";
       // This reopens the dialog if it was closed in the meantime, because the change was not canceled.
       show(content);
       if (shouldRemember && !isResult) findCheckbox()?.click();
@@ -141,12 +162,15 @@
       show(/** @type {Element} */ (form.closest("#action")));
       showError(form, `Error: the request failed (${message}). Check the list of overrides, because the change may have been applied.`);
     }
+    clearTimeout(slowTimer);
     dialog.ariaBusy = "false";
     dashboard.refresh();
   });
 
   dialog.addEventListener("close", () => {
     if (dialog.open) return;
+    // Closing the notice of a slow request cancels that.
+    if (dialog.querySelector(".notice[role=alert]")) latestRequest += 1;
     // This discards a typed token.
     dialog.querySelector("form")?.reset();
     dialog.replaceChildren();

@@ -51,7 +51,8 @@ pub(super) fn render_node_actions(
 
 /// Renders nothing if no token may make changes.
 pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Markup {
-    html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target)) } }
+    let start = entry.begins.as_deref().unwrap_or("now");
+    html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
 }
 
 /// Renders a link to drain `target` unless an override already keeps it out of rotation, and one to clear its
@@ -66,16 +67,17 @@ fn render_target_actions(
     let can_drain = !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused);
     html! {
         @if data.has_operate_token {
-            @if can_drain { (render_link(OverrideAction::Drain, "Drain", target)) }
-            @if has_override { (render_link(OverrideAction::Clear, "Clear", target)) }
-            @else if awaits_failback { (render_link(OverrideAction::Clear, "Fail back", target)) }
+            @if can_drain { (render_link(OverrideAction::Drain, "Drain", target, None)) }
+            @if has_override { (render_link(OverrideAction::Clear, "Clear", target, None)) }
+            @else if awaits_failback { (render_link(OverrideAction::Clear, "Fail back", target, None)) }
         }
     }
 }
 
-fn render_link(action: OverrideAction, label: &str, target: &str) -> Markup {
+fn render_link(action: OverrideAction, label: &str, target: &str, start: Option<&str>) -> Markup {
     let mut query = form_urlencoded::Serializer::new(String::new());
-    let query = query.append_pair("action", action.keyword()).append_pair("target", target).finish();
+    query.append_pair("action", action.keyword()).append_pair("target", target);
+    let query = query.extend_pairs(start.map(|start| ("at", start))).finish();
     html! {
         a.button.secondary.compact href={ (ACTION_PATH) "?" (query) } data-action=(target) aria-label={ (label) " " (target) } { (label) }
     }

@@ -1,13 +1,14 @@
-//! Renders the dashboard section for events. The most recent come from the server's event buffer, and earlier
-//! ones from its history on disk, so the list survives a restart.
+//! Renders the dashboard section for events, from the history on disk and the server's event buffer. Outages and
+//! overrides come from the history wherever it has them, so that the list agrees with timelines and reports.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::format::{date_part, format_count, json_str, render_message, time_part};
+use super::format::{date_part, format_count, json_str, render_command, render_message, time_part};
 use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
 use steerdns_core::base::time::{format_rfc3339, parse_rfc3339};
@@ -24,6 +25,8 @@ const MAX_ROWS: usize = 25;
 
 /// Nodes of one cluster share a row if their verdicts change within this time for the same reason.
 const GROUPING_WINDOW_MS: u64 = 60_000;
+/// An override's event and its entry in the history are at most this far apart.
+const SAME_OVERRIDE_MS: u64 = 5000;
 /// How many nodes a row lists by name.
 const MAX_NAMED_NODES: usize = 4;
 /// Alerts whose cause already appears as a separate event, such as a verdict change, an override or a reload.
@@ -59,16 +62,18 @@ pub fn strip_digits(cause: &str) -> String {
 /// Renders one page of events, newest first, for the whole server or for `cluster`. Omits minor health
 /// changes.
 pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
-    let now_ms = parse_rfc3339(&data.timestamp).map_or(0, saturating_millis);
-    let buffered: Vec<ActivityEvent> =
-        data.events.iter().rev().filter(|event| !is_minor_verdict_change(event)).map(parse_event).collect();
-    // The history also has the buffered events, so it is used only for the time before them.
+    let buffered = collect_buffered_events(data);
     let buffered_since_ms = data.events.first().map_or(u64::MAX, event_time_ms);
-    let stored = data.recorded.activity.iter().flat_map(|activity| activity.recent_events(now_ms));
-    let events = buffered.iter().chain(stored.filter(|event| event.ms < buffered_since_ms));
+    let stored = stored_events(data).filter(|event| {
+        event.ms < buffered_since_ms
+            || matches!(event.subject, ActivitySubject::Health { .. } | ActivitySubject::Override(_))
+    });
+    let mut events: Vec<&ActivityEvent> =
+        buffered.iter().chain(stored).filter(|event| is_listed(event, cluster)).collect();
+    events.sort_by_key(|event| Reverse(event.ms));
 
     let page = usize::from(data.params.get("events").parse::<u16>().unwrap_or(1).max(1));
-    let (groups, has_older) = group_events(events.filter(|event| is_listed(event, cluster)), page * MAX_ROWS);
+    let (groups, has_older) = group_events(events, page * MAX_ROWS);
     // A page beyond the end shows the last one.
     let page = page.min(groups.len().div_ceil(MAX_ROWS).max(1));
     let rows: Vec<(String, &Vec<&ActivityEvent>)> = groups[(page - 1) * MAX_ROWS..]
@@ -105,7 +110,39 @@ pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus
                 @if has_older { a #older-events data-view href=(page_url(page + 1)) { "Older events" } }
             }
         }
+        p.small { "For an incident report, run " (render_command("steerdns report --since 2h")) }
     }
+}
+
+/// Newest first.
+fn stored_events(data: &DashboardData) -> impl Iterator<Item = &ActivityEvent> {
+    let now_ms = parse_rfc3339(&data.timestamp).map_or(0, saturating_millis);
+    data.recorded.activity.iter().flat_map(move |activity| activity.recent_events(now_ms))
+}
+
+/// Newest first. Omits minor health changes, and the outages and overrides that the history has.
+fn collect_buffered_events(data: &DashboardData) -> Vec<ActivityEvent> {
+    let overrides: Vec<&ActivityEvent> =
+        stored_events(data).filter(|event| matches!(event.subject, ActivitySubject::Override(_))).collect();
+
+    let mut events = Vec::new();
+    for json in data.events.iter().rev().filter(|json| !is_minor_verdict_change(json)) {
+        let event = parse_event(json);
+        let is_stored = match (&event.subject, &data.recorded.activity) {
+            // A node that is still starting has no outage.
+            (ActivitySubject::Health { .. }, Ok(activity)) => {
+                json["starting"] != true && activity.has_data_for(&(event.ms..event.ms + 1))
+            }
+            (ActivitySubject::Override(_), _) => overrides.iter().any(|stored| {
+                stored.ms.abs_diff(event.ms) <= SAME_OVERRIDE_MS && stored.subject == event.subject
+            }),
+            _ => false,
+        };
+        if !is_stored {
+            events.push(event);
+        }
+    }
+    events
 }
 
 fn event_time_ms(event: &Value) -> u64 {
@@ -151,13 +188,14 @@ fn is_listed(event: &ActivityEvent, cluster: Option<&ClusterStatus>) -> bool {
 
 /// Groups `events` (newest first) so that similar health changes in one cluster share a row, as do successive
 /// reloads of RTT tables. Also returns whether there are more than `max_rows` rows.
-fn group_events<'e>(
-    events: impl Iterator<Item = &'e ActivityEvent>,
-    max_rows: usize,
-) -> (Vec<Vec<&'e ActivityEvent>>, bool) {
+fn group_events(events: Vec<&ActivityEvent>, max_rows: usize) -> (Vec<Vec<&ActivityEvent>>, bool) {
     let mut groups = Vec::<Vec<&ActivityEvent>>::new();
-    let mut has_more = false;
     for event in events {
+        let is_close = |group: &Vec<&ActivityEvent>| group[0].ms.abs_diff(event.ms) < GROUPING_WINDOW_MS;
+        if groups.len() > max_rows && !is_close(&groups[max_rows - 1]) {
+            break;
+        }
+
         if let Some(last) = groups.last_mut()
             && matches!(
                 (&last[0].subject, &event.subject),
@@ -168,21 +206,31 @@ fn group_events<'e>(
             continue;
         }
 
-        let is_close = |first: &ActivityEvent| first.ms.abs_diff(event.ms) < GROUPING_WINDOW_MS;
-        let age = groups
-            .iter()
+        let similar = groups
+            .iter_mut()
             .rev()
-            .take_while(|group| is_close(group[0]))
-            .position(|group| is_similar_health_change(group[0], event));
-        match age.map(|age| groups.len() - 1 - age) {
-            Some(index) => groups[index].push(event),
-            None if groups.len() < max_rows => groups.push(vec![event]),
-            // The rows so far may still gain nodes.
-            None if groups.last().is_some_and(|group| is_close(group[0])) => has_more = true,
-            None => return (groups, true),
+            .take_while(|group| is_close(group) && !is_opposite_health_change(group[0], event))
+            .find(|group| is_similar_health_change(group[0], event));
+        match similar {
+            Some(group) => group.push(event),
+            None => groups.push(vec![event]),
         }
     }
+
+    let has_more = groups.len() > max_rows;
+    groups.truncate(max_rows);
     (groups, has_more)
+}
+
+/// Returns whether two events are health changes in the same cluster, but to different states.
+fn is_opposite_health_change(one: &ActivityEvent, other: &ActivityEvent) -> bool {
+    match (&one.subject, &other.subject) {
+        (
+            ActivitySubject::Health { cluster, to, .. },
+            ActivitySubject::Health { cluster: other_cluster, to: other_to, .. },
+        ) => cluster == other_cluster && to != other_to,
+        _ => false,
+    }
 }
 
 /// Returns whether two events are both health changes in the same cluster and to the same state, with causes

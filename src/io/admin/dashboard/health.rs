@@ -4,6 +4,7 @@ use maud::Markup;
 
 use super::format::format_percent;
 use super::render_state;
+use steerdns_core::authority::impact::displaced::DisplacementReason;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::ClusterStatus;
 
@@ -85,7 +86,13 @@ impl HealthBadge {
     /// capacity.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> HealthBadge {
         let degraded = |label| HealthBadge { category: HealthCategory::Degraded, icon: "partly", label };
+        let down = |label| HealthBadge { category: HealthCategory::Down, icon: "down", label };
+        let is_short =
+            cluster.bypass.as_ref().is_some_and(|bypass| bypass.reasons.contains(&DisplacementReason::Short));
         match cluster.effective_state() {
+            DisplayState::PartlyDown if cluster.failover.is_some() => down("out of rotation"),
+            DisplayState::PartlyDown if is_short => down("below min_nodes"),
+            DisplayState::PartlyOut if cluster.failover.is_some() => degraded("out of rotation"),
             DisplayState::Up if cluster.held_back_s.is_some() => degraded("awaiting failback"),
             DisplayState::Up if cluster.client_limit.is_some() => degraded("clients limited"),
             DisplayState::Up if cluster.failover.is_some() => degraded("out of rotation"),

@@ -14,7 +14,7 @@ use super::health::{ClusterUtilization, HealthBadge};
 use super::{DashboardData, DashboardParams, MAX_LISTED_SERVICES, render_heading};
 use steerdns_core::authority::impact::coverage_map::{AreaCoverage, CellOwner, ClusterCoverage, CoverageMap};
 use steerdns_core::observability::alert::display_state::DisplayState;
-use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus, ServiceStatus};
 use steerdns_core::topology::geo::grid::grid_position;
 use steerdns_core::topology::geo::location::GeoPoint;
 
@@ -38,7 +38,8 @@ const MAX_MARKERS: usize = 40;
 /// How many countries are listed as query sources.
 const MAX_LISTED_COUNTRIES: usize = 12;
 
-pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Markup {
+pub(super) fn render_map_section(data: &DashboardData) -> Markup {
+    let services = &data.status.services;
     let title = "Routing map";
     let map = match &data.map {
         Ok(map) => map,
@@ -75,17 +76,23 @@ pub(super) fn render_map_section(data: &DashboardData, services: &[&str]) -> Mar
 
 /// `selected` may be missing from `services`, because a service may have been renamed. If there are too many
 /// for a drop-down list, the user types the name.
-fn render_service_selector(services: &[&str], selected: &str, params: &DashboardParams) -> Markup {
-    let choices =
-        || services.iter().flat_map(|service| ["A", "AAAA"].map(|family| format!("{service} {family}")));
+fn render_service_selector(services: &[ServiceStatus], selected: &str, params: &DashboardParams) -> Markup {
+    let mut choices = Vec::new();
+    for ServiceStatus { service, is_ipv4_only, .. } in services {
+        choices.push(format!("{service} A"));
+        if !is_ipv4_only {
+            choices.push(format!("{service} AAAA"));
+        }
+    }
+
     html! {
         form.inline method="get" action="/#map" {
             @if services.len() > MAX_LISTED_SERVICES {
                 label { "Service" input name="map" list="services" value=(selected.replacen(". ", " ", 1)) autocomplete="off" spellcheck="false"; }
             } @else {
                 label { "Service" select name="map" data-submit {
-                    @if !choices().any(|choice| choice == selected) { option value="" selected disabled { "Select a service" } }
-                    @for choice in choices() {
+                    @if !choices.iter().any(|choice| choice == selected) { option value="" selected disabled { "Select a service" } }
+                    @for choice in &choices {
                         option value=(choice) selected[choice == selected] { (choice.replacen(". ", " ", 1)) }
                     }
                 } }

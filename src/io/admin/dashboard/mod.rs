@@ -103,7 +103,7 @@ pub fn render_dashboard(data: &DashboardData) -> Markup {
     let title = problems::tab_title(status);
     let title = if cluster.is_empty() { title } else { format!("{cluster} · {title}") };
     let head = html! {
-        link rel="icon" href=(problems::favicon_url(&status.account));
+        link rel="icon" href=(problems::favicon_url(&status.account)) data-stale=(problems::STALE_FAVICON_URL);
         script src="page.js" defer {}
     };
     let body = html! {
@@ -157,7 +157,7 @@ fn render_overview(data: &DashboardData) -> Markup {
         section #clusters { (clusters::render_clusters(data)) }
         (graphs::render_graphs(data, None))
         div.pair #routing {
-            section #map { (map::render_map_section(data, &services)) }
+            section #map { (map::render_map_section(data)) }
             section #explain {
                 (explain::render_form(&data.params, &services))
                 div #explained aria-live="polite" { (explain::render_explanation(data.explanation.as_ref(), &data.params)) }

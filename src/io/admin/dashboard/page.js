@@ -7,7 +7,7 @@ const pageUrl = location.origin + location.pathname;
 // The `open` state that the server last sent for each <details>.
 const serverOpen = new WeakMap();
 // `request` controls the refresh in progress. `shownSearch` is the query string of the view on the screen.
-let request, pending = false, timer, shownSearch = location.search, submittedForm;
+let request, pending = false, timer, shownSearch = location.search, submittedForm, events, debounce;
 
 // Records the server's state of each <details> before the user can toggle it.
 function recordOpen(part) {
@@ -66,17 +66,33 @@ function showStatus(state) {
   if (fresh.className === state) return;
   fresh.className = state;
   document.getElementById("contact").textContent = state === "live" ? "Live, updated" : "Disconnected. Last updated";
+  if (state === "live") return;
+
+  // The next successful refresh undoes these changes.
+  document.title = `Out of date · ${document.title.replace(/(Healthy|\d+ problems?) · /, "")}`;
+  const icon = document.querySelector("link[rel=icon]");
+  icon.href = icon.dataset.stale;
+  document.querySelector("main").classList.add("stale");
+  document.querySelector("main h2")?.prepend("Out of date. Last known state: ");
 }
 
 // Replaces the content of the dashboard with that of `page`, a newer copy.
-function showPage(page, isFull) {
+function showPage(page) {
   const focused = document.activeElement;
-  document.getElementById("explained")?.toggleAttribute("data-keep", !isFull);
   for (const part of ["header", "main", "#fresh time"]) patch(document.querySelector(part), page.querySelector(part));
   // Moving a row, such as when its cluster fails, takes the focus away from it.
   if (focused?.isConnected && focused !== document.activeElement) focused.focus({ preventScroll: true });
   document.title = page.title;
   document.querySelector("link[rel=icon]").href = page.querySelector("link[rel=icon]").getAttribute("href");
+}
+
+// Makes events trigger a refresh; a burst triggers only one. Browsers do not reconnect after an HTTP error, such as a proxy's 502.
+function followEvents() {
+  if (events && events.readyState !== EventSource.CLOSED) return;
+  events = new EventSource(`${pageUrl}events?last=0`);
+  events.onmessage = () => {
+    debounce ??= setTimeout(() => { debounce = undefined; refresh(); }, EVENT_MS);
+  };
 }
 
 // Resets each form in which a link or the Back button changed a value. The user may still be typing in the submitted form.
@@ -89,26 +105,23 @@ function syncForms() {
   shownSearch = location.search;
 }
 
-// `isFull` includes the query explanation. Periodic refreshes skip it, since the server may have to read its databases.
-async function refresh(isFull) {
+async function refresh() {
   if (request) {
-    pending ||= isFull;
+    pending = true;
     return;
   }
   const current = request = new AbortController();
   clearTimeout(timer);
-  isFull ||= shownSearch !== location.search;
   const timeout = setTimeout(() => current.abort(), TIMEOUT_MS);
   try {
-    const params = new URLSearchParams(location.search);
-    if (!isFull) params.set("periodic", "");
-    const response = await fetch(`${pageUrl}?${params}`, { cache: "no-store", signal: current.signal });
+    const response = await fetch(pageUrl + location.search, { cache: "no-store", signal: current.signal });
     if (!response.ok) throw new Error(response.status);
     const text = await response.text();
     if (request !== current) return;
-    showPage(new DOMParser().parseFromString(text, "text/html"), isFull);
+    showPage(new DOMParser().parseFromString(text, "text/html"));
     syncForms();
     showStatus("live");
+    followEvents();
     document.dispatchEvent(new Event("dashboard:refreshed"));
   } catch {
     if (request !== current) return;
@@ -117,7 +130,7 @@ async function refresh(isFull) {
     clearTimeout(timeout);
   }
   request = undefined;
-  timer = setTimeout(refresh, pending ? 0 : document.hidden ? HIDDEN_MS : VISIBLE_MS, pending);
+  timer = setTimeout(refresh, pending ? 0 : document.hidden ? HIDDEN_MS : VISIBLE_MS);
   pending = false;
 }
 
@@ -126,7 +139,7 @@ function showLocation(form) {
   submittedForm = form;
   request?.abort();
   request = undefined;
-  return refresh(true);
+  return refresh();
 }
 
 // Shows the view at `url` without a page load. `method` is the History API method that records it.
@@ -148,13 +161,7 @@ function submitView(form, method, submitter) {
 }
 
 // The interface for the other parts of this script.
-const dashboard = { refresh: () => refresh(true), navigate: (url) => navigate(url) };
-
-// Events trigger a refresh; a burst triggers only one.
-let debounce;
-new EventSource(`${pageUrl}events?last=0`).onmessage = () => {
-  debounce ??= setTimeout(() => { debounce = undefined; refresh(true); }, EVENT_MS);
-};
+const dashboard = { refresh, navigate: (url) => navigate(url) };
 
 // A search runs when the user pauses, and adds one entry to the browser's history however often that happens.
 let typing;
@@ -185,8 +192,9 @@ document.addEventListener("click", async (event) => {
   const { top } = document.getElementById(section)?.getBoundingClientRect() ?? { top: 0 };
   if (top < 0 || top > innerHeight / 2) document.getElementById(section).scrollIntoView();
 });
-document.addEventListener("visibilitychange", () => document.hidden || refresh(true));
+document.addEventListener("visibilitychange", () => document.hidden || refresh());
 addEventListener("popstate", () => showLocation());
 recordOpen(document);
 showStatus("live");
-timer = setTimeout(refresh, VISIBLE_MS, false);
+followEvents();
+timer = setTimeout(refresh, VISIBLE_MS);

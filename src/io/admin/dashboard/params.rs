@@ -39,9 +39,6 @@ const MAX_VALUE_CHARS: usize = 300;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DashboardParams {
     values: BTreeMap<&'static str, String>,
-    /// Whether the request is a periodic refresh by `page.js`, which omits the result of the query lookup
-    /// because the server may have to read its databases for it.
-    pub(crate) is_periodic: bool,
 }
 
 impl DashboardParams {
@@ -50,7 +47,6 @@ impl DashboardParams {
     pub fn parse(query: &str) -> DashboardParams {
         let mut params = DashboardParams::default();
         for (key, value) in form_urlencoded::parse(query.as_bytes()) {
-            params.is_periodic |= key == "periodic";
             let value: String = value.trim().chars().take(MAX_VALUE_CHARS).collect();
             if let Some(key) = VIEW_KEYS.iter().copied().find(|known| key == *known && !value.is_empty()) {
                 params.values.entry(key).or_insert(value);
@@ -122,8 +118,7 @@ mod tests {
 
     #[test]
     fn links_preserve_the_view_and_drop_unknown_parameters() {
-        let params = DashboardParams::parse("periodic&q=+a%26b+&q=second&page=3&state=&other=1&range=day");
-        assert!(params.is_periodic);
+        let params = DashboardParams::parse("q=+a%26b+&q=second&page=3&state=&other=1&range=day");
         assert_eq!(params.url_with(&[]), "/?q=a%26b&page=3&range=day");
         assert_eq!(params.url_with(&[("page", ""), ("sort", "load")]), "/?q=a%26b&sort=load&range=day");
         assert_eq!(params.cluster_url("sin"), "/?cluster=sin&range=day");

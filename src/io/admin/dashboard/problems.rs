@@ -15,6 +15,8 @@ use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 const PROBLEMS_PER_PAGE: usize = 5;
 /// The maximum number of further alerts that are listed for one problem, such as for its other addresses.
 const MAX_RELATED_ALERTS: usize = 10;
+/// The tab's icon while `page.js` cannot reach the server.
+pub(super) const STALE_FAVICON_URL: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Ccircle cx='8' cy='8' r='6' fill='none' stroke='%23888' stroke-width='2' stroke-dasharray='3 2'/%3E%3C/svg%3E";
 
 /// Returns the browser tab's title. It includes the server's name because several dashboards may be open.
 pub(super) fn tab_title(status: &ServerStatus) -> String {

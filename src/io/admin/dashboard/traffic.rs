@@ -32,7 +32,7 @@ pub(super) fn describe_share_basis(status: &ServerStatus) -> String {
             format_duration(window.seconds)
         ),
         None => "There are too few recent queries, so shares are of address space and can differ greatly \
-                 from your traffic."
+                 from your traffic. They are averaged over all services."
             .into(),
     }
 }

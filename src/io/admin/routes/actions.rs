@@ -82,8 +82,7 @@ async fn get_action(
         });
     }
     // A link selects only the action and the target. It cannot fill in the reason or the confirmation.
-    let (action, target) = parse_subject(query.as_deref())?;
-    let form = ActionForm::new(action, target);
+    let form = parse_subject(query.as_deref())?;
     if !backend.authenticator().has_operate_token() {
         let hint = "To make changes here, add a token with `role = \"operate\"` under `[admin.token]`.";
         return Ok(html_response(StatusCode::FORBIDDEN, render_notice_page("Read-only dashboard", hint)));
@@ -105,12 +104,11 @@ async fn post_action(
     state: Arc<ActionState>,
 ) -> Result<Response, ApiError> {
     let field = |key: &str| query_param(Some(&body), key).unwrap_or_default().trim().to_owned();
-    let (action, target) = parse_subject(Some(&body))?;
     let mut form = ActionForm {
         reason: field("why"),
         duration: field("for"),
         is_confirmed: field("yes") == "true",
-        ..ActionForm::new(action, target)
+        ..parse_subject(Some(&body))?
     };
     let rejection = match submit_form(origin, &backend, &mut form, &field("token")).await {
         Ok(result) => {
@@ -178,7 +176,8 @@ async fn submit_form(
 }
 
 fn may_contain_token(text: &str) -> bool {
-    text.as_bytes().split(|byte| !byte.is_ascii_graphic()).any(|word| word.len() >= MIN_TOKEN_LEN)
+    text.split(|c: char| !c.is_ascii_graphic())
+        .any(|word| word.len() >= MIN_TOKEN_LEN && !word.contains("://"))
 }
 
 /// Converts `form` to the body of the equivalent `POST /overrides` request, which the audit log records.
@@ -190,16 +189,28 @@ fn to_api_params(form: &ActionForm) -> Map<String, Value> {
     if form.action == OverrideAction::Drain {
         params.insert("for".into(), form.duration.as_str().into());
         params.insert("yes".into(), form.is_confirmed.into());
+    } else if !form.start.is_empty() {
+        params.insert("at".into(), form.start.as_str().into());
     }
     params
 }
 
-/// Reads the action (`drain` or `clear`) and the node selector `target` from a URL query or a form body.
-fn parse_subject(encoded: Option<&str>) -> Result<(OverrideAction, String), ApiError> {
+/// Reads what a link selects from a URL query or a form body.
+fn parse_subject(encoded: Option<&str>) -> Result<ActionForm, ApiError> {
     let action = query_param(encoded, "action").and_then(|keyword| OverrideAction::parse(&keyword));
-    action.zip(query_param(encoded, "target")).ok_or_else(|| {
+    let Some((action, target)) = action.zip(query_param(encoded, "target")) else {
         let message = "invalid request: expected `action=drain` or `action=clear`, and a `target`";
-        ApiError::new(StatusCode::BAD_REQUEST, message)
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, message));
+    };
+
+    let start = if action == OverrideAction::Clear { query_param(encoded, "at") } else { None };
+    Ok(ActionForm {
+        action,
+        target,
+        start: start.unwrap_or_default(),
+        reason: String::new(),
+        duration: String::new(),
+        is_confirmed: false,
     })
 }
 
@@ -232,8 +243,9 @@ impl ActionState {
     ) -> Result<OverridePreview, ApiError> {
         let action = form.action;
         let target = form.target.clone();
+        let start = form.start.clone();
         let prediction = run_with_permit(&self.permits, move || {
-            let mut preview = backend.preview_override(action, &target)?;
+            let mut preview = backend.preview_override(action, &target, &start)?;
             let warnings = describe_overloaded_destinations(&preview.moves, &backend.status().clusters);
             preview.warnings.extend(warnings);
             Ok(preview)

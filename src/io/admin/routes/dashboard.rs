@@ -59,7 +59,7 @@ async fn get_dashboard(
     let params = DashboardParams::parse(&query.unwrap_or_default());
     let drill = backend.poll_drill(None).await.ok();
     let data = run_with_permit(&disk_permits, move || {
-        let has_lookup = !params.get("name").is_empty() && !params.is_periodic;
+        let has_lookup = !params.get("name").is_empty();
         let explanation = has_lookup.then(|| explain_lookup(&backend, &params));
         let events = backend.events().recent_events(MAX_DASHBOARD_EVENTS);
         Ok(DashboardData {

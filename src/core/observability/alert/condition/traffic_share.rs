@@ -36,5 +36,5 @@ fn find_traffic(cluster: &str, snapshot: &Snapshot, shares: &ClusterShares) -> O
         ClusterShareBasis::Queries => format!("which now go to {}", failover.list_destinations()),
         ClusterShareBasis::AddressSpace => format!("and {}", failover.describe_destinations()),
     });
-    Some(OutageTraffic { share: before.to_string(), measured })
+    Some(OutageTraffic { share: before.describe(shares.most_affected.get(cluster)), measured })
 }

@@ -29,6 +29,8 @@ pub(crate) struct ActionForm {
     pub(crate) action: OverrideAction,
     /// The node selector, such as `sin/sin-1`.
     pub(crate) target: String,
+    /// Selects one override to clear, as [`OverrideRequest::at`](crate::admin::requests::OverrideRequest::at) does.
+    pub(crate) start: String,
     pub(crate) reason: String,
     /// How long a drain lasts, such as `2h`. If empty, it lasts until it is cleared.
     pub(crate) duration: String,
@@ -48,12 +50,6 @@ pub(crate) struct ActionResult {
     pub(crate) is_saved: bool,
 }
 
-impl ActionForm {
-    pub(crate) fn new(action: OverrideAction, target: String) -> ActionForm {
-        ActionForm { action, target, reason: String::new(), duration: String::new(), is_confirmed: false }
-    }
-}
-
 /// `error` says why the previous submission was rejected.
 pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, error: Option<&str>) -> Markup {
     let is_drain = form.action == OverrideAction::Drain;
@@ -66,6 +62,7 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
         form method="post" action=(ACTION_PATH) {
             input type="hidden" name="action" value=(form.action.keyword());
             input type="hidden" name="target" value=(form.target);
+            @if !form.start.is_empty() { input type="hidden" name="at" value=(form.start); }
             @if let Some(error) = error { p #action-error .refused role="alert" { "Error: " (render_message(error)) } }
             label.reason {
                 "Reason"

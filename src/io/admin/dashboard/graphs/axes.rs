@@ -39,7 +39,7 @@ impl TimeAxis {
     }
 
     /// Returns the Unix time at which `step` starts.
-    fn secs_at(self, step: usize) -> i64 {
+    pub(super) fn secs_at(self, step: usize) -> i64 {
         self.start_secs + step as i64 * self.step_secs
     }
 

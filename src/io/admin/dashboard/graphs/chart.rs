@@ -49,12 +49,14 @@ pub(super) struct ChartLayer {
     pub(super) link: Option<String>,
     /// One value for each step of the time axis. `None` is a gap.
     pub(super) values: Vec<Option<f64>>,
+    /// The value for the legend, if the step in progress has an earlier minimum instead.
+    pub(super) current: Option<f64>,
 }
 
 impl ChartLayer {
-    /// Returns the value of the step in progress, or else that of the one before.
+    /// Defaults to the value of the step in progress, or else that of the one before.
     fn latest_value(&self) -> Option<f64> {
-        self.values.iter().rev().take(2).find_map(|value| *value)
+        self.current.or_else(|| self.values.iter().rev().take(2).find_map(|value| *value))
     }
 
     /// Joins the values with commas, for `graphs.js`. A missing value is an empty field.
@@ -154,7 +156,7 @@ fn render_legend(layers: &[ChartLayer]) -> Markup {
             @for layer in layers {
                 li data-values=(layer.join_values()) {
                     span class={ "graph-key " (layer.color) @if layer.shape == ChartShape::Line { " graph-thin" } } {}
-                    @if let Some(link) = &layer.link { a.graph-name data-view href=(link) { (layer.label) } }
+                    @if let Some(link) = &layer.link { a.graph-name href=(link) { (layer.label) } }
                     @else { span.graph-name { (layer.label) } }
                     " " b { (format_value(layer.latest_value())) }
                 }
@@ -236,6 +238,7 @@ mod tests {
             shape,
             link: None,
             values: vec![Some(value), None],
+            current: None,
         };
         let layers =
             [layer(ChartShape::Area, 1.0), layer(ChartShape::Line, 7.0), layer(ChartShape::Area, 2.0)];

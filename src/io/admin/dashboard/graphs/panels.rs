@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec};
 use crate::admin::dashboard::DashboardData;
 use crate::admin::dashboard::map::assign_hues;
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::series::view::{ClusterSeries, RcodeSeries, SeriesView};
+use steerdns_core::observability::status::ClusterStatus;
 
 /// How many areas the graph of answers has at most. With more clusters, the last area combines the smallest.
 const MAX_STACKED_AREAS: usize = 9;
@@ -40,7 +42,7 @@ pub(super) fn build_server_charts(data: &DashboardData) -> (ChartSpec, Vec<Chart
     }
     let others = vec![
         build_rcode_chart(&view.responses),
-        build_nodes_chart(&view.healthy_nodes, &view.nodes),
+        build_nodes_chart(&view.healthy_nodes, &view.nodes, &data.status.clusters),
         latency,
     ];
     (new_chart("graph-answers", "Answers per second by cluster", layers), others)
@@ -55,7 +57,8 @@ pub(super) fn build_cluster_charts(data: &DashboardData, name: &str) -> (ChartSp
         .map(|series| (&*series.answers_per_s, &*series.healthy_nodes, &*series.nodes, &*series.probe_ms))
         .unwrap_or_default();
     let layer = new_layer(name, &choose_colors(data, [name])[0], ChartShape::Area, answers);
-    let others = vec![build_nodes_chart(healthy, nodes), build_latency_chart(probe_ms)];
+    let cluster = data.status.clusters.iter().find(|cluster| *cluster.cluster == *name);
+    let others = vec![build_nodes_chart(healthy, nodes, cluster), build_latency_chart(probe_ms)];
     (new_chart("graph-answers", "Answers per second", vec![layer]), others)
 }
 
@@ -79,9 +82,17 @@ fn build_rcode_chart(responses: &[RcodeSeries]) -> ChartSpec {
     new_chart("graph-rcodes", "Responses per second by code", layers.collect())
 }
 
-fn build_nodes_chart(healthy: &[Option<u32>], total: &[Option<u32>]) -> ChartSpec {
+fn build_nodes_chart<'c>(
+    healthy: &[Option<u32>],
+    total: &[Option<u32>],
+    clusters: impl IntoIterator<Item = &'c ClusterStatus>,
+) -> ChartSpec {
+    let nodes = clusters.into_iter().flat_map(|cluster| &cluster.nodes);
+    let healthy_now = nodes
+        .filter(|node| matches!(node.state, DisplayState::Up | DisplayState::HeldUp | DisplayState::Suspect));
+    let current = Some(healthy_now.count() as f64);
     let layers = vec![
-        new_layer("healthy", "graph-good", ChartShape::Area, healthy),
+        ChartLayer { current, ..new_layer("healthy", "graph-good", ChartShape::Area, healthy) },
         new_layer("total", "graph-ink", ChartShape::Line, total),
     ];
     ChartSpec { quantity: ChartQuantity::NodeCount, ..new_chart("graph-nodes", "Healthy nodes", layers) }
@@ -103,7 +114,7 @@ fn new_layer<T: Copy + Into<f64>>(
     values: &[Option<T>],
 ) -> ChartLayer {
     let values = values.iter().map(|value| value.map(Into::<f64>::into)).collect();
-    ChartLayer { label: label.into(), color: color.into(), shape, link: None, values }
+    ChartLayer { label: label.into(), color: color.into(), shape, link: None, values, current: None }
 }
 
 /// Returns the clusters with the highest peak rates, which are drawn individually, and the rest. The former

@@ -76,7 +76,7 @@ pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterSta
         div #graph-timelines {
             @for cluster in shown.iter().take(MAX_FEATURED_CLUSTERS) {
                 div.strip-row {
-                    a data-view href=(data.params.cluster_url(&cluster.cluster)) title=(cluster.cluster) { (cluster.cluster) }
+                    a href=(data.params.cluster_url(&cluster.cluster)) title=(cluster.cluster) { (cluster.cluster) }
                     (render_cluster_timeline(data, cluster))
                 }
             }
@@ -207,9 +207,23 @@ fn render_strip(
     states: &[StripState],
 ) -> Markup {
     let axis = TimeAxis::from_view(&data.recorded.series);
-    let describe = |(steps, state): &(Range<usize>, StripState)| {
-        format!("{} from {}", state.appearance().0, axis.format_period(steps))
+    let current = match node {
+        Some(node) => cluster.nodes.iter().find(|status| *status.node == *node).map(|status| status.state),
+        None => Some(cluster.state),
     };
+    let current = StripState::from_cluster_state(current);
+    let describe = |(steps, state): &(Range<usize>, StripState)| {
+        let label = state.appearance().0;
+        // The step in progress shows its worst state, which may be over.
+        if steps.end == axis.steps && *state > current.max(StripState::Up) {
+            return format!(
+                "{label} after {}, but not any more",
+                axis.format_time(axis.secs_at(steps.start))
+            );
+        }
+        format!("{label} from {}", axis.format_period(steps))
+    };
+
     let mut bars = merge_into_bars(states);
     let problems: Vec<String> =
         bars.iter().rev().filter(|bar| bar.1 > StripState::Up).map(describe).collect();
