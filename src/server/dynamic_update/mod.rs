@@ -160,7 +160,7 @@ impl UpdateService {
         });
 
         if let Some(fleet) = fleet {
-            fleet.update_replication_policy();
+            fleet.report_sync_progress();
         }
         let mut result = committer.commit_local(move |snapshot| derive_edits(snapshot, &author)).await;
 

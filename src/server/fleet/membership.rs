@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Fleet;
-use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::fleet::join_state::FleetFault;
 use steerdns_core::fleet::registry::{MembershipFacts, Revocation};
 use steerdns_core::fleet::signing::{MachineIdentity, MemberVerifier};
@@ -75,8 +74,7 @@ impl Fleet {
 
     /// Saves the member's state if it has changed, without waiting for the next heartbeat.
     pub(super) fn persist_state(&self) {
-        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        self.update(|member, time| member.persist_if_due(&upgraded, time.instant));
+        self.update(|member, time| member.persist_if_due(time.instant));
     }
 
     /// A new machine with a shared CA key dates its admission by its own clock. If that is behind the clock of its

@@ -20,7 +20,6 @@ mod handle;
 pub(crate) mod histories;
 mod inbound;
 mod keys;
-mod legacy_records;
 mod membership;
 pub(crate) mod node_surveys;
 mod outbound;
@@ -93,8 +92,6 @@ pub(crate) struct Fleet {
     /// Says whether a destructive reload is awaiting confirmation.
     alert_inputs: watch::Receiver<Arc<AlertInputs>>,
     replication: records::ReplicationState,
-    /// Distinguishes this run of the server from its other runs.
-    run_id: u64,
     /// Whether this server has just issued its own certificate, and no peer has accepted that yet.
     may_postdate_admission: AtomicBool,
 }
@@ -192,7 +189,6 @@ fn build_fleet(
         Default::default()
     });
     let replication = records::ReplicationState::default();
-    lock_ignore_poison(&replication.upgraded).clone_from(&saved_state.upgraded);
 
     let member_settings = MemberSettings {
         name: Arc::clone(&signer.name),
@@ -203,8 +199,7 @@ fn build_fleet(
         retention: RetentionPeriods::default(),
     };
     let member = LocalMember::new(member_settings, saved_state, stored_sync, read_clocks());
-    let run_id = member.clock();
-    let gossip = GossipHandle::start(Arc::clone(&signer.name), run_id, wires, sinks);
+    let gossip = GossipHandle::start(Arc::clone(&signer.name), member.clock(), wires, sinks);
 
     Fleet {
         may_postdate_admission: AtomicBool::new(has_new_credentials),
@@ -223,7 +218,6 @@ fn build_fleet(
         heartbeat_sent: Notify::new(),
         alert_inputs,
         replication,
-        run_id,
     }
 }
 
@@ -293,7 +287,7 @@ async fn run_event_loop(
                 let interval = fleet.member().heartbeat_interval(Instant::now());
                 if last_heartbeat.is_none_or(|time| time.elapsed() >= interval) {
                     last_heartbeat = Some(Instant::now());
-                    fleet.update_replication_policy();
+                    fleet.report_sync_progress();
                     fleet.send_heartbeat(&mut cache).await;
                 }
                 // Always pause, however long that took. A tick that is always due would starve the peers'
@@ -354,11 +348,6 @@ impl Fleet {
                 let strip_prefix = |prefix: &str| call.payload.strip_prefix(prefix.as_bytes());
                 let reply = if let Some(request) = strip_prefix(records::REQUEST_PREFIX) {
                     fleet.serve_sync(&fleet.get_or_start_peer(&call.from), request).await.unwrap_or_default()
-                } else if let Some(request) = strip_prefix(legacy_records::REQUEST_PREFIX) {
-                    fleet
-                        .serve_legacy(&fleet.get_or_start_peer(&call.from), request)
-                        .await
-                        .unwrap_or_default()
                 } else if let Some(request) = strip_prefix(node_surveys::REQUEST_PREFIX) {
                     fleet.serve_survey(request).await.unwrap_or_default()
                 } else {
@@ -444,8 +433,7 @@ impl Fleet {
     }
 
     async fn send_heartbeat(&self, cache: &mut HeartbeatCache) {
-        let upgraded = lock_ignore_poison(&self.replication.upgraded).clone();
-        self.update(|member, time| member.send_heartbeat(self.gossip.generation(), &upgraded, time));
+        self.update(|member, time| member.send_heartbeat(self.gossip.generation(), time));
         self.publish_summary(cache).await;
         self.heartbeat_sent.notify_one();
 

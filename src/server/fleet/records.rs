@@ -9,6 +9,7 @@
 //! this server is missing.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,33 +18,27 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use super::legacy_records::LegacyStream;
 use super::{Fleet, POLL_INTERVAL};
 use crate::journal::committer::CommittedChange;
-use crate::journal::store::ReplicationPolicy;
 use steerdns_core::authority::update::acme_journal::is_acme_challenge;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::catch_up::PeerProgress;
 use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
-use steerdns_core::dns::dynamic::draft::MergeRules;
 use steerdns_core::dns::dynamic::rrset_write::ChangeAuthor;
 use steerdns_core::dns::dynamic::sync::{
     DeltaTransfer, PAGE_BYTES, ReceivedTransfer, SyncReply, SyncRequest, SyncSession, TransferProgress,
 };
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::fleet::members::FleetMember;
 use steerdns_io::clock::read_clocks;
 use steerdns_io::clock::unix_now;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";
-/// The gossip key under which a server announces its version of the protocol.
+/// The gossip key under which a server announces its version of the protocol. 0.6.0 requires it.
 pub(super) const PROTOCOL_KEY: &str = "records";
 /// This release's version of the protocol.
 pub(super) const PROTOCOL_VERSION: &str = "2";
-/// The start of a legacy release's reply to an unknown request.
-const UNKNOWN_REQUEST_REPLY: &[u8] = br#"{"Err""#;
 /// The maximum number of changes in one push.
 const MAX_PUSH_CHANGES: usize = 256;
 /// How often to pull from each peer while the journal is non-empty or there is a dynamic zone.
@@ -59,25 +54,19 @@ type PendingPush = (CommittedChange, mpsc::UnboundedSender<Arc<str>>);
 #[derive(Default)]
 pub(super) struct ReplicationState {
     peers: Mutex<HashMap<Arc<str>, Arc<ReplicationPeer>>>,
-    /// The members that were last known to run the current protocol.
-    pub(super) upgraded: Mutex<BTreeSet<Arc<str>>>,
 }
 
 /// A server that has been connected to this one, and the replication state for it.
 pub(super) struct ReplicationPeer {
-    pub(super) name: Arc<str>,
+    name: Arc<str>,
     pushes: mpsc::UnboundedSender<PendingPush>,
     state: Mutex<PeerSyncState>,
 }
 
 struct PeerSyncState {
     session: SyncSession,
-    /// The merge rules of the peer's release, or `None` until it has replied on the current connection.
-    rules: Option<MergeRules>,
-    /// The last digest of the peer's journal on the current connection, computed by its rules.
+    /// The last digest of the peer's journal on the current connection.
     digest: Option<u64>,
-    /// Whether this server has all records of a legacy peer.
-    has_legacy_records: bool,
     /// When the peer last sent records, or was last seen disconnected.
     last_progress: Instant,
 }
@@ -85,40 +74,19 @@ struct PeerSyncState {
 impl ReplicationPeer {
     /// Resets the idle time. Call this when the peer sends records, and while it is disconnected, so that
     /// idle time counts from the connection.
-    pub(super) fn record_progress(&self) {
+    fn record_progress(&self) {
         lock_ignore_poison(&self.state).last_progress = Instant::now();
     }
 
-    /// Also marks the peer as using the legacy protocol. `has_all_records` says that this server now has all
-    /// of the peer's records.
-    pub(super) fn record_legacy_digest(&self, digest: u64, has_all_records: bool) {
-        let mut state = lock_ignore_poison(&self.state);
-        state.rules = Some(MergeRules::Legacy);
-        state.digest = Some(digest);
-        state.has_legacy_records |= has_all_records;
-    }
-
-    /// Also marks the peer as using the current protocol.
     fn record_digest(&self, digest: u64) {
-        let mut state = lock_ignore_poison(&self.state);
-        state.rules = Some(MergeRules::ObservedRemove);
-        state.digest = Some(digest);
+        lock_ignore_poison(&self.state).digest = Some(digest);
     }
 
-    /// Returns whether the peer is known to replace entire RRsets, as older releases do, instead of adding
-    /// and deleting single records.
-    fn is_legacy(&self) -> bool {
-        lock_ignore_poison(&self.state).rules == Some(MergeRules::Legacy)
-    }
-
-    /// Interrupts any transfer with this peer, and discards what was learned on the current connection, such
-    /// as its protocol and digest.
+    /// Interrupts any transfer with this peer, and discards its digest.
     fn reset_connection(&self) {
         let mut state = lock_ignore_poison(&self.state);
         state.session.mark_interrupted();
-        state.rules = None;
         state.digest = None;
-        state.has_legacy_records = false;
     }
 }
 
@@ -130,9 +98,7 @@ impl Fleet {
             let (pushes, pending) = mpsc::unbounded_channel();
             let state = Mutex::new(PeerSyncState {
                 session: SyncSession::new(PAGE_BYTES),
-                rules: None,
                 digest: None,
-                has_legacy_records: false,
                 last_progress: Instant::now(),
             });
             let peer = Arc::new(ReplicationPeer { name: Arc::clone(name), pushes, state });
@@ -155,7 +121,7 @@ impl Fleet {
             let state = lock_ignore_poison(&peer.state);
             PeerProgress {
                 is_connected: true,
-                is_synced: state.session.is_synced() || state.has_legacy_records,
+                is_synced: state.session.is_synced(),
                 has_backlog: state.session.has_backlog(),
                 idle: state.last_progress.elapsed(),
             }
@@ -177,48 +143,25 @@ impl Fleet {
         servers.iter().filter(|name| **name != self.name()).count()
     }
 
-    /// Chooses between merging record by record and the legacy rule that the last write replaces the RRset.
-    /// The legacy rule applies as long as any server may need it, even one that is down.
-    pub(crate) fn update_replication_policy(self: &Arc<Fleet>) {
-        let announced = |(name, member): (&Arc<str>, &FleetMember)| {
-            (Arc::clone(name), member.raw_value(PROTOCOL_KEY).map(|version| &**version != "1"))
-        };
-        let mut servers: HashMap<Arc<str>, Option<bool>> =
-            self.member().peers().iter().map(announced).collect();
-        for peer in self.connected_peers() {
-            if let Some(rules) = lock_ignore_poison(&peer.state).rules {
-                servers.insert(Arc::clone(&peer.name), Some(rules == MergeRules::ObservedRemove));
-            }
-        }
+    /// Tells the journal whether it has received everything from all peers.
+    pub(crate) fn report_sync_progress(self: &Arc<Fleet>) {
         let progress = self.replication_progress();
         let has_all_dots = !progress.is_empty() && progress.iter().all(|peer| peer.is_synced);
-        let mut last = lock_ignore_poison(&self.replication.upgraded);
-        let upgraded =
-            servers.iter().filter(|(name, is_upgraded)| is_upgraded.unwrap_or_else(|| last.contains(*name)));
-        let upgraded: BTreeSet<Arc<str>> = upgraded.map(|(name, _)| Arc::clone(name)).collect();
-        let rules =
-            if upgraded.len() == servers.len() { MergeRules::ObservedRemove } else { MergeRules::Legacy };
-        *last = upgraded;
-        *lock_ignore_poison(&self.shared.committer.policy) = ReplicationPolicy { rules, has_all_dots };
+        self.shared.committer.has_all_dots.store(has_all_dots, Ordering::Relaxed);
     }
 
     pub(super) fn records_digest(&self) -> u64 {
         lock_ignore_poison(&self.shared.committer.journal).digest()
     }
 
-    /// Returns the digest of each connected peer's dynamic records, comparable to [`Fleet::records_digest`].
+    /// Returns the digest of each connected peer's dynamic records.
     /// These come directly from replication, so they are more recent than the gossiped ones.
     pub(super) fn peer_digests(&self) -> HashMap<Arc<str>, u64> {
-        let peers: Vec<Arc<ReplicationPeer>> =
-            lock_ignore_poison(&self.replication.peers).values().cloned().collect();
-        let comparable = |peer: &Arc<ReplicationPeer>| {
-            let is_legacy = peer.is_legacy();
-            let digest = lock_ignore_poison(&peer.state).digest?;
-            let mut journal = lock_ignore_poison(&self.shared.committer.journal);
-            let is_same = is_legacy && digest == journal.legacy_digest();
-            Some((Arc::clone(&peer.name), if is_same { journal.digest() } else { digest }))
-        };
-        peers.iter().filter_map(comparable).collect()
+        let peers = lock_ignore_poison(&self.replication.peers);
+        peers
+            .iter()
+            .filter_map(|(name, peer)| Some((Arc::clone(name), lock_ignore_poison(&peer.state).digest?)))
+            .collect()
     }
 
     /// Pushes a change to all connected peers, and waits a limited time. Returns the peers that are reachable
@@ -270,56 +213,33 @@ impl Fleet {
         }
     }
 
-    /// Returns whether replication cannot reach every server: one runs an old release without a journal, or
-    /// is reachable but not in `peers`.
+    /// Returns whether replication cannot reach every server, because one is reachable but not in `peers`.
     fn needs_challenge_gossip(&self, peers: &[Arc<ReplicationPeer>]) -> bool {
         let local = self.member();
         let now = Instant::now();
         local.peers().iter().any(|(name, member)| {
-            member.raw_value(PROTOCOL_KEY).is_none()
-                || local.is_reachable(name, member, now) && peers.iter().all(|peer| peer.name != *name)
+            local.is_reachable(name, member, now) && peers.iter().all(|peer| peer.name != *name)
         })
     }
 
     /// Pushes the record changes from `pending` to a peer, retrying for as long as the clients that made them
-    /// are waiting. A peer on a legacy release also receives all other dynamic records this way.
+    /// are waiting.
     async fn run_push_loop(
         self: Arc<Fleet>,
         peer: Arc<ReplicationPeer>,
         mut pending: mpsc::UnboundedReceiver<PendingPush>,
     ) {
         let mut changes = Vec::<PendingPush>::new();
-        let mut legacy = LegacyStream::default();
-        let mut pause = POLL_INTERVAL;
         loop {
+            let pause = if changes.is_empty() { PULL_INTERVAL } else { POLL_INTERVAL };
             let _ = tokio::time::timeout(pause, pending.recv_many(&mut changes, MAX_PUSH_CHANGES)).await;
-            let is_applied = if peer.is_legacy() {
-                let writes = changes.iter().flat_map(|(committed, _)| &committed.writes).cloned().collect();
-                self.send_legacy(&peer, &mut legacy, writes).await.is_some()
-            } else {
-                changes.is_empty() || self.push_batch(&peer, &changes).await
-            };
 
-            let cannot_confirm = || {
-                let has_no_journal = self
-                    .member()
-                    .peers()
-                    .get(&peer.name)
-                    .is_some_and(|member| member.raw_value(PROTOCOL_KEY).is_none());
-                has_no_journal && lock_ignore_poison(&peer.state).digest.is_none()
-            };
-            if is_applied || cannot_confirm() {
+            if changes.is_empty() || self.push_batch(&peer, &changes).await {
                 changes.drain(..).for_each(|(_, reply)| _ = reply.send(Arc::clone(&peer.name)));
             } else {
                 // Replacing a connection fails its calls, so retry for the clients that are still waiting.
                 changes.retain(|(_, reply)| !reply.is_closed());
             }
-
-            pause = match (std::mem::take(&mut legacy.has_more), changes.is_empty()) {
-                (true, _) => Duration::ZERO,
-                (false, true) => PULL_INTERVAL,
-                (false, false) => POLL_INTERVAL,
-            };
         }
     }
 
@@ -339,8 +259,7 @@ impl Fleet {
         false
     }
 
-    /// Periodically fetches from a peer the changes to dynamic records that this server is missing. This also
-    /// detects when a peer on a legacy release is upgraded.
+    /// Periodically fetches from a peer the changes to dynamic records that this server is missing.
     async fn run_pull_loop(self: Arc<Fleet>, peer: Arc<ReplicationPeer>) {
         let mut due = Instant::now();
         let mut last_connected = Instant::now();
@@ -394,7 +313,7 @@ impl Fleet {
         })
     }
 
-    /// Returns the reply's header and body, or `None` if the peer is unreachable or runs a legacy release.
+    /// Returns the reply's header and body, or `None` if the peer is unreachable.
     async fn send_sync_request(
         &self,
         peer: &ReplicationPeer,
@@ -402,9 +321,6 @@ impl Fleet {
         body: &[u8],
     ) -> Option<(SyncReply, Vec<u8>)> {
         match self.mesh.call_peer(&peer.name, &encode_message(REQUEST_PREFIX, request, body)).await {
-            Ok(reply) if reply.starts_with(UNKNOWN_REQUEST_REPLY) => {
-                lock_ignore_poison(&peer.state).rules = Some(MergeRules::Legacy)
-            }
             Ok(reply) => return decode_message(&reply).map(|(reply, body)| (reply, body.to_vec())),
             Err(_) => peer.reset_connection(),
         }

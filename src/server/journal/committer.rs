@@ -2,6 +2,7 @@
 //!
 //! All queued changes share one disk write (group commit), and take effect only after it.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
 use super::audit::UpdateAuditor;
-use super::store::{JournalStore, ReplicationPolicy};
+use super::store::JournalStore;
 use crate::audit_log::AuditLog;
 use crate::error;
 use crate::requests::{PublisherRequest, PublisherSender};
@@ -57,7 +58,7 @@ enum ChangeSource {
     Local(DeriveEditsFn),
     /// A peer sent these deltas.
     Remote(Vec<JournalDelta>),
-    /// A peer sent whole RRsets, as legacy releases do.
+    /// Whole RRsets, such as the ACME challenges that a peer gossiped.
     Legacy(Vec<RrsetWrite>),
 }
 
@@ -78,8 +79,8 @@ pub(crate) struct UpdateCommitter {
     jobs: mpsc::Sender<(ChangeSource, CommitReplySender)>,
     /// The journal, which only the commit task modifies.
     pub(crate) journal: Arc<Mutex<RecordJournal>>,
-    /// The replication rules that the fleet allows for local changes.
-    pub(crate) policy: Arc<Mutex<ReplicationPolicy>>,
+    /// See [`JournalStore::has_all_dots`].
+    pub(crate) has_all_dots: Arc<AtomicBool>,
     pub(crate) auditor: Arc<UpdateAuditor>,
 }
 
@@ -104,9 +105,9 @@ impl UpdateCommitter {
     ) -> UpdateCommitter {
         let (jobs, job_rx) = mpsc::channel(MAX_BATCH_SIZE);
         let journal = Arc::clone(&store.journal);
-        let policy = Arc::clone(&store.policy);
+        let has_all_dots = Arc::clone(&store.has_all_dots);
         runtime.spawn(run_commit_loop(job_rx, store, Arc::clone(snapshot_cell), requests.clone()));
-        UpdateCommitter { jobs, journal, policy, auditor: Arc::new(UpdateAuditor::new(audit_log)) }
+        UpdateCommitter { jobs, journal, has_all_dots, auditor: Arc::new(UpdateAuditor::new(audit_log)) }
     }
 
     /// Creates a handle that rejects every change, as if its commit task had shut down.
@@ -115,7 +116,7 @@ impl UpdateCommitter {
         UpdateCommitter {
             jobs: mpsc::channel(1).0,
             journal: Arc::default(),
-            policy: Arc::default(),
+            has_all_dots: Arc::default(),
             auditor: Arc::new(UpdateAuditor::new(audit_log)),
         }
     }
@@ -212,7 +213,6 @@ fn commit_batch(
     store: &mut JournalStore,
 ) -> (Vec<Result<CommittedChange, UpdateRejection>>, u64) {
     let journal = Arc::clone(&store.journal);
-    let rules = lock_ignore_poison(&store.policy).rules;
     let has_local = sources.iter().any(|source| matches!(source, ChangeSource::Local(_)));
 
     let mut draft = JournalDraft::default();
@@ -229,8 +229,8 @@ fn commit_batch(
             ChangeSource::Local(derive_edits) => {
                 outcomes.push(derive_edits(&snapshot).map(|edits| {
                     let subjects: Vec<_> = edits.iter().map(|edit| edit.result.key.clone()).collect();
-                    let delta = store
-                        .with_replica(|journal, replica| draft.stage_edits(journal, replica, edits, rules));
+                    let delta =
+                        store.with_replica(|journal, replica| draft.stage_edits(journal, replica, edits));
                     let journal = lock_ignore_poison(&journal);
                     let results = subjects.into_iter().map(|subject| {
                         draft

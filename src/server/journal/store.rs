@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,9 +11,7 @@ use crate::stats::ServerStats;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
-use steerdns_core::dns::dynamic::draft::{
-    JournalDraft, MergeRules, build_deletion_delta, find_obsolete_dots,
-};
+use steerdns_core::dns::dynamic::draft::{JournalDraft, build_deletion_delta, find_obsolete_dots};
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::dns::dynamic::replica::DotIssuer;
 use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, ChangeAuthor, RrsetWrite};
@@ -31,28 +30,12 @@ const HEAD_RESERVE: u64 = 1 << 16;
 /// How many audit log entries are searched for evidence of a journal written by an earlier release.
 const MAX_AUDIT_ENTRIES: usize = 1000;
 
-/// The replication rules that the fleet allows for local changes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplicationPolicy {
-    /// The merge rules that all servers of the fleet support.
-    pub(crate) rules: MergeRules,
-    /// Whether the journal has every dot that any server of the fleet had after this one started.
-    pub(crate) has_all_dots: bool,
-}
-
-impl Default for ReplicationPolicy {
-    /// Replicates record by record, and does not assume that this server has received all of its peers'
-    /// changes.
-    fn default() -> ReplicationPolicy {
-        ReplicationPolicy { rules: MergeRules::ObservedRemove, has_all_dots: false }
-    }
-}
-
 /// The journal and its file.
 #[derive(Debug)]
 pub(crate) struct JournalStore {
     pub(crate) journal: Arc<Mutex<RecordJournal>>,
-    pub(super) policy: Arc<Mutex<ReplicationPolicy>>,
+    /// Whether the journal has every dot that any server of the fleet had after this one started.
+    pub(super) has_all_dots: Arc<AtomicBool>,
     directory: PathBuf,
     disk: DiskThread,
     /// This server's name in its fleet, or empty outside a fleet.
@@ -127,10 +110,7 @@ impl JournalStore {
         let mut store = JournalStore {
             entries_until_compaction: (2 * journal.entry_count() + COMPACTION_SLACK).saturating_sub(stored),
             journal: Arc::new(Mutex::new(journal)),
-            policy: Arc::new(Mutex::new(ReplicationPolicy {
-                has_all_dots: fleet_name.is_none(),
-                ..Default::default()
-            })),
+            has_all_dots: Arc::new(fleet_name.is_none().into()),
             directory: directory.to_owned(),
             disk: DiskThread::start(),
             server_name: server.to_owned(),
@@ -151,7 +131,7 @@ impl JournalStore {
         &mut self,
         build_delta: impl FnOnce(&RecordJournal, &mut DotIssuer) -> JournalDelta,
     ) -> JournalDelta {
-        let has_all_dots = lock_ignore_poison(&self.policy).has_all_dots;
+        let has_all_dots = self.has_all_dots.load(Ordering::Relaxed);
         let journal = lock_ignore_poison(&self.journal);
         let previous = if has_all_dots { self.stored_replica } else { None };
         let choose =
@@ -223,9 +203,8 @@ impl JournalStore {
             // remove challenges in use.
             let (_, previous_gc_ms) =
                 std::mem::replace(&mut self.last_gc, (Instant::now(), duration_to_millis(unix_now())));
-            let rules = lock_ignore_poison(&self.policy).rules;
             let delta = self.with_replica(|journal, replica| {
-                build_deletion_delta(replica, find_obsolete_dots(journal, rules, previous_gc_ms))
+                build_deletion_delta(replica, find_obsolete_dots(journal, previous_gc_ms))
             });
             if !delta.is_empty() && self.persist(&[&delta]) {
                 lock_ignore_poison(&self.journal).apply(&delta);

@@ -15,20 +15,8 @@ use super::rrset_write::{ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::dns::wire::rdata::is_same_rdata;
 use crate::dns::zone::record::rtype;
 
-/// How long an ACME challenge is retained after it expires or is removed, in milliseconds: 30 days, as in
-/// legacy releases.
+/// How long an ACME challenge is retained after it expires or is removed, in milliseconds: 30 days.
 const EXPIRED_RETENTION_MS: u64 = 30 * 86_400_000;
-/// The maximum number of deleted RRsets remembered under legacy rules.
-const LEGACY_DELETIONS_MAX: usize = 200_000;
-
-/// The rules by which a change is replicated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MergeRules {
-    /// Records are added and deleted individually.
-    ObservedRemove,
-    /// A change replaces entire RRsets, because a server in the fleet runs a legacy release.
-    Legacy,
-}
 
 /// A change to one RRset.
 #[derive(Clone, Debug)]
@@ -68,12 +56,11 @@ impl JournalDraft {
         journal: &RecordJournal,
         dot_issuer: &mut DotIssuer,
         edits: Vec<RrSetEdit>,
-        rules: MergeRules,
     ) -> JournalDelta {
         let Some(mut author) = edits.first().map(|edit| Arc::clone(&edit.result.author)) else {
             return JournalDelta::default();
         };
-        // Legacy releases accept a write only if it outranks the one it replaces.
+        // A legacy write must not outrank a change that has seen it.
         let clocks =
             edits.iter().filter_map(|edit| Some(self.current_rrset(journal, &edit.result.key)?.author.clock));
         if let Some(replaced) = clocks.max().filter(|clock| *clock >= author.clock) {
@@ -84,16 +71,13 @@ impl JournalDraft {
         for mut edit in edits {
             edit.result.author = Arc::clone(&author);
             let set = self.pending_rrset_mut(journal, &edit.result.key);
-            let change = match rules {
-                MergeRules::ObservedRemove => diff_records(set, &edit),
-                MergeRules::Legacy => replace_rrset(set, edit.result),
-            };
+            let change = diff_records(set, &edit);
             builder.apply_changes(set, change);
         }
         builder.finish()
     }
 
-    /// Stages RRsets from a legacy peer, skipping those that are not newer than the current RRset. Returns
+    /// Stages whole RRsets, skipping those that are not newer than the current RRset. Returns
     /// the delta.
     pub fn stage_legacy_writes(
         &mut self,
@@ -124,10 +108,9 @@ impl JournalDraft {
 }
 
 /// Returns the dots to purge: ACME challenges that ended long before `now_ms`, and entries that only preserve
-/// the TTL of an empty RRset. Under legacy `rules`, also the oldest deletion markers beyond the limit.
-pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u64) -> Vec<Dot> {
+/// the TTL of an empty RRset.
+pub fn find_obsolete_dots(journal: &RecordJournal, now_ms: u64) -> Vec<Dot> {
     let mut dots = Vec::new();
-    let mut deletions = Vec::new();
     for write in journal.rrsets() {
         let is_challenge = matches!(write.key.writer, RrsetWriter::AcmeChallenge(_));
         let ended_ms = write.lease.as_ref().map_or(write.author.at_ms, |lease| lease.until_ms);
@@ -140,13 +123,9 @@ pub fn find_obsolete_dots(journal: &RecordJournal, rules: MergeRules, now_ms: u6
         {
             if is_expired || entry.legacy_origin().is_none() {
                 dots.push(dot);
-            } else if rules == MergeRules::Legacy && entry.write.rdatas.is_empty() {
-                deletions.push(dot);
             }
         }
     }
-    deletions.truncate(deletions.len().saturating_sub(LEGACY_DELETIONS_MAX));
-    dots.extend(deletions);
     dots
 }
 
@@ -162,7 +141,7 @@ struct EntryChanges {
     deleted: Vec<Dot>,
 }
 
-/// Replaces all records of `set` with those in `write`, under legacy rules.
+/// Replaces all records of `set` with those in `write`.
 fn replace_rrset(set: &ReplicatedRrset, write: RrsetWrite) -> EntryChanges {
     let deleted =
         set.entries().filter(|(_, entry)| entry.legacy_origin().is_none()).map(|(dot, _)| dot).collect();

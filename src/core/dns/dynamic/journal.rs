@@ -13,7 +13,6 @@ use super::dots::{CausalContext, Dot, dot_ranges};
 use super::replica::fill_gaps;
 use super::rrset::{ReplicatedRrset, RrsetEntry};
 use super::rrset_write::{RrsetKey, RrsetWrite};
-use crate::dns::wire::digest::stable_digest;
 
 /// The default size of the deletion log, in bytes: at least 30,000 deletions.
 const LOG_BYTES_MAX: usize = 1 << 20;
@@ -34,8 +33,6 @@ pub struct RecordJournal {
     head_offset: u64,
     /// The XOR of the hashes of all entries.
     entries_digest: u64,
-    /// Computed on first use and maintained incrementally afterward.
-    legacy_digest: Option<u64>,
     log: DeletionLog,
 }
 
@@ -89,12 +86,6 @@ impl RecordJournal {
             hash_dot(&mut hasher, *range.end());
         }
         hasher.finish() ^ self.entries_digest
-    }
-
-    /// Returns the digest that a legacy server would have if it served the same RRsets.
-    pub fn legacy_digest(&mut self) -> u64 {
-        let compute = || self.resolved.values().fold(0, |digest, write| digest ^ legacy_hash(write));
-        *self.legacy_digest.get_or_insert_with(compute)
     }
 
     /// Returns the RRset as served, after conflicts are resolved.
@@ -190,9 +181,6 @@ impl RecordJournal {
             return Some(revision);
         }
         let before = self.resolved.remove(&revision);
-        if let Some(digest) = &mut self.legacy_digest {
-            before.iter().chain(&after).for_each(|write| *digest ^= legacy_hash(write));
-        }
         let deletion =
             || Some(Arc::new(RrsetWrite::new_deletion(before.as_ref()?.key.clone(), &applied.delta.author)));
         let write = after.clone().or_else(deletion)?;
@@ -342,17 +330,4 @@ fn entry_hash(dot: Dot, write: &RrsetWrite) -> u64 {
     hasher.write(&write.ttl_secs.to_be_bytes());
     write.rdatas.iter().for_each(|rdata| hasher.write(rdata));
     hasher.finish()
-}
-
-/// Hashes an RRset for the legacy digest. Returns 0 for a deletion.
-fn legacy_hash(write: &RrsetWrite) -> u64 {
-    let RrsetWrite { key: RrsetKey { owner, rtype, .. }, rdatas, author, .. } = write;
-    let Some(first) = rdatas.first() else { return 0 };
-    stable_digest([
-        owner.as_wire(),
-        &rtype.to_be_bytes(),
-        first,
-        &author.clock.to_be_bytes(),
-        author.server.as_bytes(),
-    ])
 }

@@ -1,4 +1,4 @@
-//! Encodes deltas as JSON lines for storage and replication. Also handles the legacy format, whose lines hold
+//! Encodes deltas as JSON lines for storage and replication. Also reads the legacy format, whose lines hold
 //! entire RRsets.
 //!
 //! ```text
@@ -18,9 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::delta::JournalDelta;
 use super::dots::{Dot, EncodedDot, EncodedDots};
 use super::rrset::{RrsetEntry, RrsetEntryKind};
-use super::rrset_write::{
-    ChallengeLease, ChangeAuthor, RRSET_BYTES_MAX, RRSET_RECORDS_MAX, RrsetKey, RrsetWrite, RrsetWriter,
-};
+use super::rrset_write::{ChallengeLease, ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
 use crate::base::text::encode_hex;
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
@@ -42,7 +40,7 @@ struct DeltaLine {
     more: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct LegacyLine {
     #[serde(flatten)]
     by: Arc<ChangeAuthor>,
@@ -144,37 +142,6 @@ impl DeltaDecoder {
     pub fn into_incomplete(self) -> JournalDelta {
         self.pending
     }
-}
-
-/// Each line ends with a newline. The writes of one change share a line unless it would exceed `bytes_max`.
-pub fn encode_legacy(writes: &[Arc<RrsetWrite>], bytes_max: usize) -> impl Iterator<Item = String> {
-    writes
-        .chunk_by(|a, b| a.author == b.author)
-        .flat_map(move |change| encode_legacy_change(change, bytes_max))
-}
-
-/// Splits the change until each line fits in `bytes_max` or holds a single write.
-fn encode_legacy_change(change: &[Arc<RrsetWrite>], bytes_max: usize) -> Vec<String> {
-    // Legacy releases ignore a line with an RRset over their limits, which a merged RRset can exceed.
-    let truncate_to_limits = |write: &Arc<RrsetWrite>| {
-        let mut set = EncodedRrset::from_write(write);
-        let mut digits = 0;
-        set.data.truncate(RRSET_RECORDS_MAX);
-        set.data.retain(|data| {
-            digits += data.len();
-            digits <= 2 * RRSET_BYTES_MAX
-        });
-        set
-    };
-    let line = to_json_line(&LegacyLine {
-        by: Arc::clone(&change[0].author),
-        sets: change.iter().map(truncate_to_limits).collect(),
-    });
-    if line.len() <= bytes_max || change.len() == 1 {
-        return vec![line];
-    }
-    let (first, second) = change.split_at(change.len() / 2);
-    [encode_legacy_change(first, bytes_max), encode_legacy_change(second, bytes_max)].concat()
 }
 
 /// Returns `None` if the line is invalid.
@@ -290,11 +257,11 @@ mod tests {
     );
 
     #[test]
-    fn legacy_line_round_trips() {
-        let writes: Vec<_> = parse_legacy(LINE.as_bytes()).unwrap().into_iter().map(Arc::new).collect();
+    fn legacy_line_is_parsed() {
+        let writes: Vec<_> = parse_legacy(LINE.as_bytes()).unwrap();
         assert_eq!(writes[0].addresses().map(|ip| ip.to_string()).collect::<Vec<_>>(), ["203.0.113.10"]);
-        assert_eq!(encode_legacy(&writes, usize::MAX).collect::<Vec<_>>(), [LINE]);
-        assert_eq!(encode_legacy(&writes, 10).count(), 3);
+        assert_eq!(writes.iter().map(|write| write.rdatas.len()).collect::<Vec<_>>(), [1, 0, 1]);
+        assert_eq!(writes[2].lease.as_ref().map(|lease| lease.until_ms), Some(9));
     }
 
     #[test]

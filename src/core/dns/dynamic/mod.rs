@@ -21,7 +21,7 @@
 //! catch_up        whether a server may return negative answers and accept updates yet
 //! ```
 //!
-//! *Legacy* refers to releases that replicate entire RRsets, where the last writer wins.
+//! A *legacy* entry holds an entire RRset, for which the last writer wins. It comes from journal format 1 or a gossiped challenge.
 //!
 //! A member pushes each change to the other members. Once a second, it also pulls any changes that it has
 //! missed. Replicated changes are applied atomically, so a response never reflects part of an UPDATE.

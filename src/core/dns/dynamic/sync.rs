@@ -59,7 +59,7 @@ pub enum SyncReply {
     Continue,
     /// The pushed changes are in effect.
     Stored {
-        /// Earlier releases send `false` if their disk is full, and fail the update if they receive that.
+        /// Always `true`. 0.6.0 requires the field.
         is_durable: bool,
         /// The digest of the journal after applying them.
         digest: u64,

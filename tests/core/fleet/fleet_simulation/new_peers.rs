@@ -40,7 +40,7 @@ impl Observer {
 
     fn advance_days(&mut self, days: u64) {
         self.time.instant += Duration::from_secs(days * 86_400);
-        self.member.send_heartbeat(1, &Default::default(), self.time);
+        self.member.send_heartbeat(1, self.time);
     }
 
     fn is_peer_listed(&self) -> bool {

@@ -13,7 +13,7 @@ use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::snapshot::{Snapshot, TargetState};
 use steerdns_core::base::time::CurrentTime;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
-use steerdns_core::dns::dynamic::draft::{JournalDraft, MergeRules, RrSetEdit};
+use steerdns_core::dns::dynamic::draft::{JournalDraft, RrSetEdit};
 use steerdns_core::dns::dynamic::rrset_write::{RrsetKey, RrsetWrite, RrsetWriter};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -401,12 +401,7 @@ impl ProbeFaultSimulation {
         let now = self.time().instant;
         let process = &mut self.members[member];
         let edits = vec![RrSetEdit::from_replacement(write)];
-        let delta = JournalDraft::default().stage_edits(
-            &process.journal,
-            &mut process.dots,
-            edits,
-            MergeRules::ObservedRemove,
-        );
+        let delta = JournalDraft::default().stage_edits(&process.journal, &mut process.dots, edits);
         process.commit(&delta, now);
         self.updates.push(delta);
     }

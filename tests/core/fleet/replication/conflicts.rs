@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::dots::{EncodedDots, dot_ranges};
-use steerdns_core::dns::dynamic::draft::{
-    JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
-};
+use steerdns_core::dns::dynamic::draft::{JournalDraft, RrSetEdit, build_deletion_delta, find_obsolete_dots};
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::dns::dynamic::replica::{DotIssuer, REPLICAS_MAX};
 use steerdns_core::dns::dynamic::rrset_write::{ChallengeLease, RrsetWrite};
@@ -31,12 +29,7 @@ impl TestServer {
     }
 
     fn commit(&mut self, edit: RrSetEdit) -> JournalDelta {
-        let delta = JournalDraft::default().stage_edits(
-            &self.journal,
-            &mut self.replica,
-            vec![edit],
-            MergeRules::ObservedRemove,
-        );
+        let delta = JournalDraft::default().stage_edits(&self.journal, &mut self.replica, vec![edit]);
         self.journal.apply(&delta);
         delta
     }
@@ -85,10 +78,7 @@ fn concurrent_additions_get_the_lower_ttl_and_a_later_ttl_outlives_its_record() 
     one.edit_record(0, 1, 900, &[2]);
     other.edit_record(0, 2, 900, &[1]);
     assert!(sync_both(&mut one, &mut other).1.is_empty());
-    let delta = build_deletion_delta(
-        &mut one.replica,
-        find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, 0),
-    );
+    let delta = build_deletion_delta(&mut one.replica, find_obsolete_dots(&one.journal, 0));
     one.journal.apply(&delta);
     assert_eq!(one.journal.entry_count(), 0, "nothing remains of a deleted RRset");
 }
@@ -195,12 +185,12 @@ fn a_challenge_expires_by_the_clock_of_each_server_and_is_collected_later() {
     other.journal.apply(&received.decode(9000).unwrap()[0]);
     assert_eq!(other.journal.rrsets().next().unwrap().lease.as_ref().unwrap().until_ms, 9600);
     assert_eq!(one.journal.digest(), other.journal.digest());
-    let collected = |now_ms| find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, now_ms).len();
+    let collected = |now_ms| find_obsolete_dots(&one.journal, now_ms).len();
     assert_eq!([collected(2000), collected(31 * 86_400_000)], [0, 1]);
 
     // A new server first syncs with one that missed the collection.
     one.edit_record(0, 1, 60, &[1]);
-    let dots = find_obsolete_dots(&one.journal, MergeRules::ObservedRemove, 31 * 86_400_000);
+    let dots = find_obsolete_dots(&one.journal, 31 * 86_400_000);
     one.journal.apply(&build_deletion_delta(&mut one.replica, dots));
     let mut joined = TestServer::new(3);
     sync_both(&mut joined, &mut other);

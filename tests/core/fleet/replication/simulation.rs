@@ -12,9 +12,7 @@ use steerdns_core::dns::dynamic::catch_up::{CatchUpState, PeerProgress};
 use steerdns_core::dns::dynamic::confirmation::{ConfirmationStatus, PendingConfirmation};
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::dots::Dot;
-use steerdns_core::dns::dynamic::draft::{
-    JournalDraft, MergeRules, RrSetEdit, build_deletion_delta, find_obsolete_dots,
-};
+use steerdns_core::dns::dynamic::draft::{JournalDraft, RrSetEdit, build_deletion_delta, find_obsolete_dots};
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::dns::dynamic::journal_entry::{DeltaDecoder, encode_delta, encode_snapshot};
 use steerdns_core::dns::dynamic::replica::DotIssuer;
@@ -288,7 +286,7 @@ impl FleetSimulation {
             return Ok(());
         }
         let ServerProcess { journal, replica, .. } = self.process_mut(index);
-        let delta = build_deletion_delta(replica, find_obsolete_dots(journal, MergeRules::ObservedRemove, 0));
+        let delta = build_deletion_delta(replica, find_obsolete_dots(journal, 0));
         self.apply_deltas(index, &[delta], KnownChanges::default())?;
         self.rewrite_journal(index);
         Ok(())
@@ -318,7 +316,7 @@ impl FleetSimulation {
         let mut effect = KnownChanges::default();
         let edits = names.iter().map(|name| self.random_edit(index, *name, &mut effect)).collect();
         let ServerProcess { journal, replica, .. } = self.process_mut(index);
-        let delta = JournalDraft::default().stage_edits(journal, replica, edits, MergeRules::ObservedRemove);
+        let delta = JournalDraft::default().stage_edits(journal, replica, edits);
         self.check_dots_unique(&delta)?;
         self.apply_deltas(index, std::slice::from_ref(&delta), effect)?;
         let transfer = Rc::new(DeltaTransfer::new([&delta], 0, self.clock_ms(index)));
@@ -478,12 +476,7 @@ impl FleetSimulation {
                 let TransferProgress::Complete(received) = last else { return Err("incomplete push".into()) };
                 self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid push")?, effect)?;
                 let digest = self.process_mut(index).journal.digest();
-                // Servers with odd numbers reply as earlier releases do.
-                let reply = match index % 2 {
-                    0 => SyncReply::from_applied(digest),
-                    _ => SyncReply::Stored { is_durable: !self.servers[index].is_disk_full, digest },
-                };
-                SyncMessage::PushReply(id, reply)
+                SyncMessage::PushReply(id, SyncReply::from_applied(digest))
             }
             SyncMessage::PushReply(id, reply) => {
                 if let (Some(update), Some(_)) = (updates.get_mut(&id), reply.applied_digest()) {

@@ -180,14 +180,8 @@ def crashes(fleet: Fleet) -> None:
         fleet.start(ns1, ns2)
 
 
-def has_legacy_journal(server: Steerdns) -> bool:
-    """Whether the server runs a release with journal format 1, which replicates whole RRsets."""
-    with (server.directory / "state/records.jsonl").open() as journal:
-        return bool(json.loads(journal.readline())["version"] == 1)
-
-
-def partition(fleet: Fleet, has_legacy_server: bool) -> None:
-    """Concurrent replacements both survive, and a deletion removes only records it has seen. With a legacy server, the last write wins."""
+def partition(fleet: Fleet) -> None:
+    """Concurrent replacements both survive, and a deletion removes only records it has seen."""
     ns1, ns2, ns3 = fleet.servers
     fleet.wait_until_linked(ns1, ns2, ns3)
     ns1.write("ci", "deleted TXT before", "revived TXT before", "minority TXT", "majority TXT")
@@ -197,7 +191,7 @@ def partition(fleet: Fleet, has_legacy_server: bool) -> None:
         ns3.write("ci", "minority TXT later", "majority TXT earlier", "deleted TXT", "revived TXT")
         ns2.write("ci", "majority TXT later", "revived TXT later")
         assert_equal([server.query_rdata("minority", "TXT") for server in (ns2, ns3)], [{'"earlier"'}, {'"later"'}], "during the partition")
-    earlier, later = set() if has_legacy_server else {'"earlier"'}, {'"later"'}
+    earlier, later = {'"earlier"'}, {'"later"'}
     for server in fleet.servers:
         texts = [server.query_rdata(name, "TXT") for name in ("minority", "majority", "revived", "deleted")]
         assert_equal(texts, [earlier | later, earlier | later, later, earlier], f"after the partition at {server}")
@@ -245,13 +239,13 @@ def main() -> None:
             fleet.servers[0].write("sin", f"app A {SIN}")
             fleet.servers[1].write("fra", f"app A {FRA}")
             crashes(fleet)
-            partition(fleet, has_legacy_server=has_legacy_journal(ns3))
+            partition(fleet)
             if OLD_BINARY:
                 with fleet.under_load("the last server is upgraded"):
                     ns3.kill()
                     ns3.argv = current
                     fleet.start(ns3)
-                partition(fleet, has_legacy_server=False)
+                partition(fleet)
             wait_until_steered(fleet, SIN, FRA)
             sin.close()
             wait_until_steered(fleet, FRA, FRA)
