@@ -25,8 +25,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
-    FailureDetectorConfig, Serializable, spawn_chitchat,
+    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable, FailureDetectorConfig,
+    Serializable, spawn_chitchat,
 };
 use tokio::sync::{Mutex, mpsc};
 
@@ -34,7 +34,6 @@ use super::credentials::FleetSigner;
 pub use super::direct_push::PushKind;
 use super::direct_push::{PushFrameBuilder, parse_push_frame};
 use super::mesh::PeerMessage;
-use super::oversized::OversizedSkipper;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::fleet::gossip_entry::{GossipEntry, GossipPriority, MAX_ENTRY_LEN};
@@ -111,8 +110,7 @@ impl GossipHandle {
         let (requests, request_rx) = mpsc::unbounded_channel();
         let generation = Arc::new(AtomicU64::new(generation));
         let shared = Arc::clone(&generation);
-        let weak = requests.downgrade();
-        tokio::spawn(supervise_engine(name, shared, transport, sinks, weak, request_rx));
+        tokio::spawn(supervise_engine(name, shared, transport, sinks, request_rx));
         GossipHandle { requests, generation }
     }
 
@@ -159,22 +157,12 @@ async fn supervise_engine(
     last_generation: Arc<AtomicU64>,
     GossipTransport { send, broadcast, disconnect, inbox }: GossipTransport,
     sinks: GossipSinks,
-    requests: mpsc::WeakUnboundedSender<EngineRequest>,
     mut request_rx: mpsc::UnboundedReceiver<EngineRequest>,
 ) {
     let direct = sinks.direct;
     let inbox = Mutex::new(inbox);
-    let (names, engine, skipper) = Default::default();
-    let transport = ChitchatTransport(Arc::new(TransportState {
-        send,
-        disconnect,
-        inbox,
-        direct,
-        names,
-        engine,
-        skipper,
-        requests,
-    }));
+    let names = Default::default();
+    let transport = ChitchatTransport(Arc::new(TransportState { send, disconnect, inbox, direct, names }));
     let mut local = LocalValues::default();
     loop {
         let generation = last_generation.fetch_add(1, Ordering::Relaxed) + 1;
@@ -187,7 +175,6 @@ async fn supervise_engine(
                 continue;
             }
         };
-        *lock_ignore_poison(&transport.0.engine) = Some(engine.chitchat());
         let listener = {
             let gossip_sink = sinks.gossip.clone();
             let name = Arc::clone(&name);
@@ -399,9 +386,6 @@ struct TransportState {
     direct: mpsc::UnboundedSender<GossipEntry>,
     /// Every server that has ever been connected, by synthetic address.
     names: std::sync::Mutex<BTreeMap<SocketAddr, Arc<str>>>,
-    engine: std::sync::Mutex<Option<Arc<Mutex<Chitchat>>>>,
-    skipper: std::sync::Mutex<OversizedSkipper>,
-    requests: mpsc::WeakUnboundedSender<EngineRequest>,
 }
 
 impl TransportState {
@@ -414,19 +398,6 @@ impl TransportState {
 
     fn known_peers(&self) -> Vec<Arc<str>> {
         lock_ignore_poison(&self.names).values().cloned().collect()
-    }
-
-    /// If `message` reveals that a value of `from` is too long to gossip and blocks its later values, skips
-    /// it and requests those.
-    fn skip_oversized_value(&self, from: &Arc<str>, message: &ChitchatMessage) {
-        let engine = lock_ignore_poison(&self.engine).clone();
-        // If the engine is busy, the next message will do.
-        let Some(Ok(mut engine)) = engine.as_ref().map(|engine| engine.try_lock()) else { return };
-        if lock_ignore_poison(&self.skipper).skip_if_blocked(from, message, &mut engine)
-            && let Some(requests) = self.requests.upgrade()
-        {
-            let _ = requests.send(EngineRequest::SyncWith(Arc::clone(from)));
-        }
     }
 }
 
@@ -469,10 +440,7 @@ impl Socket for ChitchatSocket {
             }
             // chitchat may panic on a malformed message instead of returning an error.
             match catch_unwind(|| ChitchatMessage::deserialize(&mut &*bytes)) {
-                Ok(Ok(message)) => {
-                    self.0.skip_oversized_value(&from, &message);
-                    return Ok((address, message));
-                }
+                Ok(Ok(message)) => return Ok((address, message)),
                 Ok(Err(_)) | Err(_) => (self.0.disconnect)(&from, "malformed gossip message"),
             }
         }
@@ -525,59 +493,6 @@ mod tests {
 
         let pushed: Vec<_> = std::iter::from_fn(|| pushed_rx.try_recv().ok()).collect();
         assert_eq!(pushed, [("command".into(), PushKind::Required), ("vote".into(), PushKind::Optional)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn values_after_an_oversized_one_from_an_older_release_are_received() {
-        let ((to_new, new_inbox), (to_old, old_inbox)) = (mpsc::channel(100), mpsc::channel(100));
-        let ((direct, _direct), (gossip, mut received)) =
-            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let new = GossipHandle::start(
-            "new".into(),
-            1,
-            test_transport("new", to_old, new_inbox),
-            GossipSinks { direct, gossip },
-        );
-        // Older releases write values of any length.
-        let GossipTransport { send, disconnect, inbox, .. } = test_transport("old", to_new, old_inbox);
-        let direct = mpsc::unbounded_channel().0;
-        let inbox = Mutex::new(inbox);
-        let (names, engine, skipper) = Default::default();
-        let (requests, _requests) = mpsc::unbounded_channel();
-        let requests = requests.downgrade();
-        let frames = ChitchatTransport(Arc::new(TransportState {
-            send,
-            disconnect,
-            inbox,
-            direct,
-            names,
-            engine,
-            skipper,
-            requests,
-        }));
-        frames.0.register_peer(&"new".into());
-        let old = spawn_chitchat(chitchat_config(&"old".into(), 1), Vec::new(), &frames).await.unwrap();
-        new.sync_with(&"old".into());
-        for number in 0..30 {
-            {
-                let engine = old.chitchat();
-                let mut engine = engine.lock().await;
-                let values = engine.self_node_state();
-                (0..5).for_each(|other| values.set(format!("votes/{other}"), number));
-                values.set("incidents", format!("{number}").repeat(70_000));
-                values.set("pulse", number);
-            }
-            let heartbeat = async {
-                while let Some(entry) = received.recv().await {
-                    if entry.key == "pulse" && entry.value == number.to_string() {
-                        return;
-                    }
-                }
-            };
-            tokio::time::timeout(Duration::from_secs(5), heartbeat)
-                .await
-                .expect("the heartbeat should arrive");
-        }
     }
 
     #[tokio::test(start_paused = true)]

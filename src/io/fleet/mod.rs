@@ -7,7 +7,6 @@
 //! gossip            the engine (chitchat): each server writes its own values, which spread to all others
 //! direct_push       urgent values, which their author sends straight to connected servers
 //! rpc               requests to one connected server, and its replies
-//! oversized         skips values that are too long to gossip
 //! ```
 //!
 //! chitchat chooses gossip partners and finds the values that each server is missing. Its
@@ -20,5 +19,4 @@ mod direct_push;
 pub mod gossip;
 mod handshakes;
 pub mod mesh;
-mod oversized;
 pub(crate) mod rpc;
