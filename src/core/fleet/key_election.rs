@@ -49,9 +49,6 @@ pub struct ElectionPeer {
     pub name: Arc<str>,
     /// Whether the member is reachable and everything that it has published has arrived.
     pub is_current: bool,
-    /// Whether the member is known to run a release with elections. In earlier releases, the member whose
-    /// name sorts first generates keys on its own.
-    pub supports_voting: bool,
     /// The votes that the member last published.
     pub votes: KeyVotes,
 }
@@ -87,8 +84,8 @@ impl KeyElection<'_> {
     pub fn update_votes(&self, votes: &mut KeyVotes, claim: u64) {
         votes.retain(|zone, vote| !self.zones_with_keys.contains(zone) && self.is_binding(zone, vote));
         let own_claim = KeyVote { candidate: Arc::clone(self.name), claim };
-        let wanted_zones = self.wanted_zones.iter().filter(|_| self.legacy_generator().is_none());
-        for (zone, vote) in self.peer_claims().chain(wanted_zones.map(|zone| (zone, &own_claim))) {
+        for (zone, vote) in self.peer_claims().chain(self.wanted_zones.iter().map(|zone| (zone, &own_claim)))
+        {
             if !self.zones_with_keys.contains(zone) {
                 votes.entry(zone.clone()).or_insert_with(|| vote.clone());
             }
@@ -97,16 +94,13 @@ impl KeyElection<'_> {
 
     /// `votes` are this server's saved votes. Returns `None` if it has not voted on `zone`.
     pub fn result(&self, zone: &str, votes: &KeyVotes) -> Option<KeyElectionResult> {
-        if let Some(generator) = self.legacy_generator() {
-            return Some(KeyElectionResult::AwaitingGenerator(Arc::clone(generator)));
-        }
         let vote = votes.get(zone)?;
         Some(if vote.candidate != *self.name {
             KeyElectionResult::AwaitingGenerator(Arc::clone(&vote.candidate))
         } else if self.has_majority(zone, vote) {
             KeyElectionResult::Won
         } else {
-            let missing = self.peers.iter().filter(|peer| !self.has_voted_for(peer, zone, vote));
+            let missing = self.peers.iter().filter(|peer| peer.votes.get(zone) != Some(vote));
             KeyElectionResult::AwaitingVotes(missing.map(|peer| Arc::clone(&peer.name)).collect())
         })
     }
@@ -134,32 +128,16 @@ impl KeyElection<'_> {
 
     /// Of two equal halves, the one with the member whose name sorts first is the majority.
     fn has_majority(&self, zone: &str, claim: &KeyVote) -> bool {
-        let has_voted = |peer: &ElectionPeer| self.has_voted_for(peer, zone, claim);
+        let has_voted = |peer: &ElectionPeer| peer.votes.get(zone) == Some(claim);
         let vote_count = 1 + self.peers.iter().filter(|peer| has_voted(peer)).count();
         let member_count = 1 + self.peers.len();
         2 * vote_count > member_count
             || 2 * vote_count == member_count && self.first_peer().is_none_or(has_voted)
     }
 
-    /// A reachable peer on a release without elections counts as voting for the member whose name sorts
-    /// first.
-    fn has_voted_for(&self, peer: &ElectionPeer, zone: &str, claim: &KeyVote) -> bool {
-        if peer.supports_voting {
-            peer.votes.get(zone) == Some(claim)
-        } else {
-            peer.is_current && self.first_peer().is_none()
-        }
-    }
-
     /// Returns the member whose name sorts first, which breaks ties, or `None` if that is this server.
     fn first_peer(&self) -> Option<&ElectionPeer> {
         self.peers.first().filter(|peer| peer.name < *self.name)
-    }
-
-    /// Returns the first peer if it may be running a release without elections, and so may generate keys
-    /// without being elected.
-    fn legacy_generator(&self) -> Option<&Arc<str>> {
-        self.first_peer().filter(|peer| !peer.supports_voting).map(|peer| &peer.name)
     }
 }
 
@@ -184,7 +162,6 @@ mod tests {
             let peer = |index: usize| ElectionPeer {
                 name: format!("ns{}", index + 1).into(),
                 is_current: false,
-                supports_voting: true,
                 votes: KeyVotes::new(),
             };
             SimulatedFleet { views: vec![(0..count).map(peer).collect(); count], clock: 0 }
@@ -237,17 +214,6 @@ mod tests {
         let mut fleet = SimulatedFleet::new(2);
         assert_eq!(fleet.settle(&[1]), [AwaitingVotes(vec!["ns1".into()])]);
         assert_eq!(fleet.settle(&[0]), [Won]);
-    }
-
-    #[test]
-    fn first_server_generates_the_keys_in_a_fleet_with_an_earlier_release() {
-        let mut fleet = SimulatedFleet::new(3);
-        fleet.views.iter_mut().for_each(|view| view[0].supports_voting = false);
-        assert_eq!(fleet.settle(&[1, 2]), vec![AwaitingGenerator("ns1".into()); 2]);
-
-        let mut fleet = SimulatedFleet::new(3);
-        fleet.views[0].iter_mut().for_each(|peer| peer.supports_voting = false);
-        assert_eq!(fleet.step(0, &[1]), Some(Won));
     }
 
     #[test]

@@ -32,8 +32,6 @@ pub struct StoredFleetSync {
     /// Whether this server has ever had the state of all configured peers at the same time. Until then, a
     /// server with a shared CA key does not vote: an unreachable peer may have the keys that it has lost.
     has_reached_all_peers: bool,
-    /// The members that are known to run a release with key elections.
-    voters: BTreeSet<Arc<str>>,
     /// This server's votes.
     key_votes: KeyVotes,
 }
@@ -102,11 +100,9 @@ impl LocalMember {
     ) -> Option<StoredFleetSync> {
         let survey = self.survey_election(inputs, time.instant);
         let claim = self.next_stamp(time);
-        let voters = survey.peers.iter().filter(|peer| peer.supports_voting);
         let mut updated = StoredFleetSync {
             is_synced: *inputs.stage == FirstSyncStage::Done,
             has_reached_all_peers: self.stored_sync.has_reached_all_peers || inputs.unreached.is_empty(),
-            voters: voters.map(|peer| Arc::clone(&peer.name)).collect(),
             key_votes: self.stored_sync.key_votes.clone(),
         };
         if !self.settings.has_shared_ca || updated.has_reached_all_peers {
@@ -163,11 +159,10 @@ impl LocalMember {
     }
 
     fn survey_election(&self, inputs: &SyncInputs<'_>, now: Instant) -> ElectionSurvey {
-        let StoredFleetSync { voters, key_votes, .. } = &self.stored_sync;
+        let StoredFleetSync { key_votes, .. } = &self.stored_sync;
         let peers = self.peers.iter().map(|(name, peer)| ElectionPeer {
             name: Arc::clone(name),
             is_current: peer.is_current(now),
-            supports_voting: peer.state().sync.is_some() || !peer.is_current(now) && voters.contains(name),
             votes: peer.state().sync.as_ref().map(|sync| sync.key_votes.clone()).unwrap_or_default(),
         });
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now));
