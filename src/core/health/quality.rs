@@ -90,7 +90,7 @@ pub enum LatestResult {
 pub struct ReportedLoad {
     pub cluster: Arc<str>,
     pub node: Arc<str>,
-    /// `None` if the load was pushed. Earlier releases also relay probed loads without their check.
+    /// `None` if the load was pushed.
     pub check: Option<Arc<str>>,
     /// The fraction of the node's capacity in use.
     pub used: f64,

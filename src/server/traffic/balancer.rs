@@ -113,10 +113,6 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
                 let loads = lock_quality(&step_quality).probed_loads(now);
                 let config = snapshot.plan.balance.unwrap_or_default();
                 fleet.update(|member, time| member.publish_probed_loads(&loads, &config, time));
-                // Loads that an earlier release relays look like pushed ones. Their end after its upgrade must not alert.
-                if fleet.update(|member, time| member.has_peer_without_load_sources(time.instant)) {
-                    reranker.forget_past_reports();
-                }
             }
             let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
             (reranker, snapshot, measurements, rerankings)

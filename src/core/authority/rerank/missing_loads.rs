@@ -167,13 +167,7 @@ fn collect_sources(
             is_reporting: false,
         });
 
-        let node = usize::from(state.target.node);
-        let may_be_unnamed = state.is_probed_by_peers
-            && check.kind.has_load_source()
-            && state.health.cause().is_none()
-            && state.health.self_report.warning.is_none();
-        // Earlier releases relay loads without their check.
-        source.is_reporting |= has_report(node, Some(&check.key)) || may_be_unnamed && has_report(node, None);
+        source.is_reporting |= has_report(usize::from(state.target.node), Some(&check.key));
     }
     sources
 }

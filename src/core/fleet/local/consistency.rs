@@ -170,7 +170,7 @@ impl LocalMember {
             records: format!("{:016x}", inputs.records_digest),
             local_overrides: overrides.filter(|runtime| runtime.stamp.is_none()).count(),
         };
-        // This comes first, so that a summary without it identifies an earlier release.
+        // 0.6.0 must receive this before the summary.
         self.publish_if_changed(LOAD_SOURCES_KEY, "1", GossipPriority::Normal, time);
         self.publish_if_changed(SUMMARY_KEY, &to_json(&self.summary), GossipPriority::Normal, time);
     }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use super::{FleetAction, LocalMember};
 use crate::base::time::CurrentTime;
 use crate::fleet::gossip_entry::GossipPriority;
-use crate::health::probe_assignment::PROBERS_PER_REGION;
 use crate::health::quality::ReportedLoad;
 use crate::steering::balance::input::UTILIZATION_MAX;
 use crate::steering::balance::settings::BalanceConfig;
@@ -26,27 +25,21 @@ impl LocalMember {
     }
 
     /// Publishes the loads that health checks read. A peer may be unable to read one although its own check passes.
-    /// Peers count the reports of a full node, so they
-    /// get each of those exactly once.
+    /// Peers count the reports of a full node, so they get each of those exactly once.
     pub fn publish_probed_loads(
         &mut self,
         loads: &[ReportedLoad],
         config: &BalanceConfig,
         time: CurrentTime,
     ) {
-        let shares_probes = self.quorum.region_probers.len() > PROBERS_PER_REGION;
-        let has_legacy_peer = self.has_peer_without_load_sources(time.instant);
-        if loads.is_empty() || has_legacy_peer && !shares_probes {
-            return;
-        }
         let interval = config.report_expiry / PUBLICATIONS_PER_EXPIRY;
 
         for load in loads {
             let key = match &load.check {
-                Some(check) if !has_legacy_peer => {
+                Some(check) => {
                     format!("{LOAD_PREFIX}{}/{}/{check}", load.cluster, load.node)
                 }
-                _ => format!("{LOAD_PREFIX}{}/{}", load.cluster, load.node),
+                None => format!("{LOAD_PREFIX}{}/{}", load.cluster, load.node),
             };
             let is_due = self.published_loads.get(&key).is_none_or(|&(used, reported_at)| {
                 let is_urgent = (load.used - used).abs() > LOAD_CHANGE_THRESHOLD
@@ -57,14 +50,6 @@ impl LocalMember {
                 self.publish_report(key, load.used, load.reported_at, time);
             }
         }
-    }
-
-    /// Returns whether a peer runs a release in which relayed loads lack their check, and so look like pushed ones.
-    pub fn has_peer_without_load_sources(&self, now: Instant) -> bool {
-        self.peers.iter().any(|(_, peer)| {
-            let state = peer.state();
-            peer.is_alive(now) && !state.summary.files.is_empty() && !state.reads_load_sources
-        })
     }
 
     fn publish_report(&mut self, key: String, used: f64, reported_at: Instant, time: CurrentTime) {
