@@ -87,17 +87,13 @@ struct HelloFrame {
     /// The port on which the sender accepts connections.
     #[serde(default)]
     port: Option<u16>,
-    /// Whether the sender supports [direct push](super::direct_push) frames. Older releases close the
-    /// connection if they receive one.
-    #[serde(default)]
+    /// Always `true`. 0.6.0 sends no pushes or calls without these.
+    #[serde(skip_deserializing)]
     takes_direct: bool,
-    /// Whether the sender supports [RPC](super::rpc) frames. Older releases close the connection if they
-    /// receive one.
-    #[serde(default)]
+    #[serde(skip_deserializing)]
     takes_calls: bool,
-    /// `None` from 7ceb256 and earlier releases.
     #[serde(default)]
-    registry: Option<MembershipFacts>,
+    registry: MembershipFacts,
 }
 
 /// An established connection to another server.
@@ -107,11 +103,6 @@ struct PeerLink {
     /// Dropping this closes the connection at once, without sending what is queued.
     _close: oneshot::Sender<()>,
     send_queue: mpsc::Sender<Arc<[u8]>>,
-    supports_push: bool,
-    /// `false` for 7ceb256 and earlier releases. They build a snapshot for each pushed value, so pushed votes would
-    /// delay their commands.
-    batches_pushes: bool,
-    supports_rpc: bool,
     /// Whether the server with the lower name dialed. If both dial at once, that connection wins.
     is_preferred: bool,
     /// The address at which the peer accepts connections, as seen from here.
@@ -120,10 +111,7 @@ struct PeerLink {
 
 impl PeerLink {
     fn accepts_push(&self, kind: PushKind) -> bool {
-        match kind {
-            PushKind::Required => self.supports_push,
-            PushKind::Optional => self.batches_pushes && self.send_queue.capacity() > RESERVED_SEND_CAPACITY,
-        }
+        kind == PushKind::Required || self.send_queue.capacity() > RESERVED_SEND_CAPACITY
     }
 }
 
@@ -232,8 +220,7 @@ impl FleetMesh {
         }
     }
 
-    /// Returns the servers that the frame was not sent to, because their queue is too long or they run an
-    /// older release.
+    /// Returns the servers that the frame was not sent to, because their queue is too long.
     pub fn broadcast_push(&self, message: Vec<u8>, kind: PushKind) -> Vec<Arc<str>> {
         let message = Arc::<[u8]>::from(message);
         let links = lock_ignore_poison(&self.links);
@@ -244,13 +231,8 @@ impl FleetMesh {
     }
 
     pub async fn call_peer(&self, to: &str, request: &[u8]) -> Result<Vec<u8>, String> {
-        let link = lock_ignore_poison(&self.links)
-            .get(to)
-            .map(|link| (link.id, link.supports_rpc, link.send_queue.clone()));
-        let (link_id, supports_rpc, send_queue) = link.ok_or("not connected to the peer")?;
-        if !supports_rpc {
-            return Err("the peer runs an older steerdns version that does not support this request".into());
-        }
+        let link = lock_ignore_poison(&self.links).get(to).map(|link| (link.id, link.send_queue.clone()));
+        let (link_id, send_queue) = link.ok_or("not connected to the peer")?;
         let (frame, reply) = self.rpc.start_request(to, request);
         let result = timeout(RPC_TIMEOUT, async {
             send_queue.send(frame.into()).await.ok()?;
@@ -464,8 +446,7 @@ impl FleetMesh {
     ) -> Option<HelloFrame> {
         let mut facts = member.greeting_for(machine);
         facts.truncate(MAX_GREETING_LEN);
-        let own =
-            HelloFrame { port: self.port, takes_direct: true, takes_calls: true, registry: Some(facts) };
+        let own = HelloFrame { port: self.port, takes_direct: true, takes_calls: true, registry: facts };
         let own = serde_json::to_vec(&own).ok()?;
 
         let is_member = member.is_member(machine);
@@ -473,8 +454,8 @@ impl FleetMesh {
             write_frame(stream, &own).await.ok()?;
         }
         let hello: HelloFrame = serde_json::from_slice(&read_frame(stream).await.ok()?).ok()?;
-        // Report the reason to a revoked machine, unless its release would treat any reply as an admission.
-        if !is_member && hello.registry.is_some() {
+        // Report the reason to a revoked machine.
+        if !is_member {
             write_frame(stream, &own).await.ok()?;
         }
         Some(hello)
@@ -505,14 +486,10 @@ impl FleetMesh {
         }
 
         let hello = timeout(HANDSHAKE_TIMEOUT, self.exchange_hello(&mut stream, &machine, &*member)).await;
-        let Ok(Some(HelloFrame { port, takes_direct: supports_push, takes_calls: supports_rpc, registry })) =
-            hello
-        else {
+        let Ok(Some(HelloFrame { port, registry, .. })) = hello else {
             return self.log_rejection(remote.ip(), "missing or malformed hello frame");
         };
-        // The registry and the batching of pushes were added in the same release.
-        let batches_pushes = supports_push && registry.is_some();
-        member.receive_greeting(&machine, registry.unwrap_or_default());
+        member.receive_greeting(&machine, registry);
         if !member.may_connect(&machine) {
             let reason = rejection_reason(&*member, &machine);
             return self.log_rejection(remote.ip(), &format!("{reason} (nameserver {peer})"));
@@ -524,17 +501,7 @@ impl FleetMesh {
         let (send_queue, mut send_rx) = mpsc::channel(SEND_QUEUE_CAPACITY);
         let link_id = self.next_link_id.fetch_add(1, Ordering::Relaxed);
         let (_close, closed) = oneshot::channel();
-        let link = PeerLink {
-            id: link_id,
-            machine,
-            _close,
-            send_queue,
-            supports_push,
-            batches_pushes,
-            supports_rpc,
-            is_preferred,
-            address,
-        };
+        let link = PeerLink { id: link_id, machine, _close, send_queue, is_preferred, address };
         if !self.register_link(&peer, link) {
             return;
         }
@@ -725,25 +692,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn optional_pushes_skip_older_releases_and_leave_capacity_for_required_ones() {
-        for (hello, optional, required) in [
-            ("{}", 0, 0),
-            (r#"{"takes_direct": true}"#, 0, 64),
-            (r#"{"takes_direct": true, "registry": {}}"#, 16, 48),
-        ] {
-            let (mesh, mut stream, _is_member) = start_handshake(true).await;
-            read_frame(&mut stream).await.expect("the hello frame of ns1");
-            write_frame(&mut stream, hello.as_bytes()).await.unwrap();
-            while mesh.connected_peers().is_empty() {
-                sleep(Duration::from_millis(1)).await;
-            }
-
-            // The runtime has one thread, so nothing leaves the queue meanwhile.
-            let count_sent =
-                |kind| (0..100).filter(|_| mesh.broadcast_push(vec![0], kind).is_empty()).count();
-            assert_eq!(count_sent(PushKind::Optional), optional, "{hello}");
-            assert_eq!(count_sent(PushKind::Required), required, "{hello}");
+    async fn optional_pushes_leave_capacity_for_required_ones() {
+        let (mesh, mut stream, _is_member) = start_handshake(true).await;
+        read_frame(&mut stream).await.expect("the hello frame of ns1");
+        write_frame(&mut stream, b"{}").await.unwrap();
+        while mesh.connected_peers().is_empty() {
+            sleep(Duration::from_millis(1)).await;
         }
+
+        // The runtime has one thread, so nothing leaves the queue meanwhile.
+        let count_sent = |kind| (0..100).filter(|_| mesh.broadcast_push(vec![0], kind).is_empty()).count();
+        assert_eq!(count_sent(PushKind::Optional), 16);
+        assert_eq!(count_sent(PushKind::Required), 48);
     }
 
     #[tokio::test]
@@ -757,12 +717,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn revoked_peer_is_told_only_if_it_understands_that() {
-        for (hello, is_told) in [(r#"{"registry": {}}"#, true), ("{}", false)] {
-            let (mesh, mut stream, _is_member) = start_handshake(false).await;
-            write_frame(&mut stream, hello.as_bytes()).await.unwrap();
-            assert_eq!(read_frame(&mut stream).await.is_ok(), is_told);
-            assert!(read_frame(&mut stream).await.is_err() && mesh.connected_peers().is_empty());
-        }
+    async fn revoked_peer_is_told_the_reason() {
+        let (mesh, mut stream, _is_member) = start_handshake(false).await;
+        write_frame(&mut stream, b"{}").await.unwrap();
+        assert!(read_frame(&mut stream).await.is_ok());
+        assert!(read_frame(&mut stream).await.is_err() && mesh.connected_peers().is_empty());
     }
 }

@@ -46,8 +46,7 @@ pub(crate) async fn survey_nodes(
 }
 
 impl Fleet {
-    /// A peer's survey is `None` if it did not respond. Peers of 0.2.0 and earlier are omitted, because they cannot parse the
-    /// request. They count the same votes as this server.
+    /// A peer's survey is `None` if it did not respond.
     pub(crate) async fn survey_peers(
         self: &Arc<Fleet>,
         selector: &NodeSelector,
@@ -64,14 +63,11 @@ impl Fleet {
                 let reply =
                     tokio::time::timeout(REPLY_TIMEOUT, fleet.mesh.call_peer(&peer, request.as_bytes()))
                         .await;
-                match reply {
-                    Ok(Ok(reply)) => Some((peer, Some(serde_json::from_slice(&reply).ok()?))),
-                    Ok(Err(_)) | Err(_) => Some((peer, None)),
-                }
+                (peer, reply.ok().and_then(Result::ok).and_then(|reply| serde_json::from_slice(&reply).ok()))
             });
         }
 
-        let mut surveys: Vec<_> = calls.join_all().await.into_iter().flatten().collect();
+        let mut surveys = calls.join_all().await;
         surveys.sort_by(|(a, _), (b, _)| a.cmp(b));
         surveys
     }

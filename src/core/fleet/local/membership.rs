@@ -94,21 +94,11 @@ impl LocalMember {
                 .collect());
         };
 
-        // An earlier release on the CA's nameserver would issue a successor a certificate without an admission time.
-        let is_ca_upgraded = newest.machine.admitted_ms > 0
-            || self
-                .peers
-                .iter()
-                .all(|(other, peer)| **other == *name || peer.raw_value(REGISTRY_KEY).is_some());
-        let admitted_before_ms = match is_ca_upgraded {
-            true => self.registry.next_admission_ms(name).max(time.unix_ms()),
-            false => 0,
-        };
-
+        let admitted_before_ms = self.registry.next_admission_ms(name).max(time.unix_ms());
         let had_ca_key = newest.has_ca_key;
         let mut subjects = Vec::new();
 
-        // Earlier releases revoke only the listed keys, so replaced machines get a command too.
+        // Replaced machines get a command too, because old certificates have no admission time.
         let mut admissions = self.registry.admissions_of(name).to_vec();
         admissions
             .retain(|admission| self.registry.revocation(&admission.machine) != Some(Revocation::Removed));

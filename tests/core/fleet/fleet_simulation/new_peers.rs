@@ -130,24 +130,16 @@ fn hostname_may_be_own_until_a_peer_reports_what_it_has_dialed() {
 }
 
 #[test]
-fn removal_leaves_a_name_usable_while_the_ca_may_run_an_earlier_release() {
+fn removal_revokes_all_certificates_of_a_name_that_have_no_admission_time() {
     let machine =
         |key: &str| MachineIdentity { name: "ns2".into(), admitted_ms: 0, key: Base64Bytes(key.into()) };
-    for has_old_peer in [false, true] {
-        let mut ns1 = Observer::new(MemberSettings::default());
-        let own = FakeCredentials::new(&"ns1".into());
-        ns1.member.receive_greeting(&machine("second"), Default::default(), &own, ns1.time);
-        if has_old_peer {
-            let value = FakeCredentials::new(&"ns3".into()).certificate().to_base64();
-            let entry =
-                GossipEntry { owner: "ns3".into(), generation: 1, key: CERTIFICATE_KEY.into(), value };
-            ns1.member.receive_gossiped(&entry, &own, ns1.time);
-        }
+    let mut ns1 = Observer::new(MemberSettings::default());
+    let own = FakeCredentials::new(&"ns1".into());
+    ns1.member.receive_greeting(&machine("second"), Default::default(), &own, ns1.time);
 
-        ns1.remove_peer();
-        let may_connect = ["ns2", "second", "unknown"].map(|key| ns1.member.may_connect(&machine(key)));
-        assert_eq!(may_connect, [false, false, has_old_peer]);
-    }
+    ns1.remove_peer();
+    let may_connect = ["ns2", "second", "unknown"].map(|key| ns1.member.may_connect(&machine(key)));
+    assert_eq!(may_connect, [false; 3]);
 }
 
 #[test]
