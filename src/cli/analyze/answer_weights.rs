@@ -13,7 +13,7 @@ use steerdns_core::observability::status::ServerStatus;
 pub(crate) enum AnswerWeights {
     /// The queries in the recent period that the shares in `steerdns status` cover.
     Recent(BTreeMap<Arc<str>, u64>),
-    /// All queries since the server started, because it has too few recent ones or is an older version.
+    /// All queries since the server started, because it has too few recent ones.
     SinceStartup(BTreeMap<Arc<str>, u64>),
     /// There are no queries, so all client addresses count equally.
     AddressSpace,

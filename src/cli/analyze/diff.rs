@@ -130,7 +130,7 @@ impl DiffArgs {
         let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
 
         // Both versions get the same nodes, so that only the configuration differs.
-        let live_nodes = live.as_ref().and_then(LiveServer::inventory_nodes);
+        let live_nodes = live.as_ref().map(LiveServer::inventory_nodes);
         let is_from_disk = live_nodes.is_none();
         let mut stored = live_nodes.unwrap_or_else(|| StoredNodes::read(&new.state_dir));
         if is_from_disk && stored.is_empty() && old.state_dir != new.state_dir {

@@ -113,7 +113,7 @@ impl ExplainArgs {
             })?;
         let live = (!self.down.is_empty() && !self.offline).then(|| LiveServer::fetch(&self.server));
         let plan = match &live {
-            Some(Ok(live)) => live.add_inventory_nodes(plan, &server.state),
+            Some(Ok(live)) => live.inventory_nodes().apply_to(&plan.into()),
             _ => add_stored_nodes(plan, &server.state),
         };
         let (plan, dynamic) = add_dynamic_nodes(plan, &server.state);

@@ -148,7 +148,9 @@ impl DrillArgs {
         let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
         let state_dir = &loaded.server.state;
         let plan = match &live {
-            Some(live) => add_dynamic_nodes(live.add_inventory_nodes(loaded.plan, state_dir), state_dir).0,
+            Some(live) => {
+                add_dynamic_nodes(live.inventory_nodes().apply_to(&loaded.plan.into()), state_dir).0
+            }
             None => add_stored_nodes(loaded.plan, state_dir),
         };
 
