@@ -13,8 +13,10 @@ use crate::support::fixture::{
 use crate::support::server_process::{ServerProcess, wait_until};
 use serde_json::{Value, json};
 use steerdns_core::authority::impact::coverage_map::{ClusterCoverage, CoverageMap, UnusedReason};
+use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
-use steerdns_core::observability::status::ServerStatus;
+use steerdns_core::observability::status::{NodeStatus, ServerStatus};
+use steerdns_core::topology::cluster::OverrideKind;
 use steerdns_io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 
 /// Maximum size of the dashboard, including everything that it loads.
@@ -195,8 +197,28 @@ fn untrusted_text_is_html_escaped() {
     }
 }
 
+/// Derives what `json` omits from the results of its targets.
 fn parse_status(json: Value) -> ServerStatus {
-    serde_json::from_value(json).unwrap()
+    let mut status: ServerStatus = serde_json::from_value(json).unwrap();
+    for cluster in status.clusters.iter_mut().filter(|cluster| cluster.nodes.is_empty()) {
+        for target in cluster.targets.iter_mut().filter(|target| target.health == Default::default()) {
+            target.health = target.local.clone();
+        }
+
+        for targets in cluster.targets.chunk_by(|a, b| a.node == b.node) {
+            let kind =
+                targets[0].active_override.as_ref().and_then(|active| OverrideKind::parse(&active.verdict));
+            let states: Vec<_> = targets
+                .iter()
+                .map(|target| if kind.is_some() { target.health.verdict } else { target.counts_as })
+                .collect();
+            let state = DisplayState::from_address_states(&states, kind, targets[0].drain);
+            cluster.nodes.push(NodeStatus { node: targets[0].node.clone(), state });
+        }
+        cluster.state =
+            DisplayState::from_node_states(&Vec::from_iter(cluster.nodes.iter().map(|node| node.state)));
+    }
+    status
 }
 
 /// Renders the dashboard for the given `/status` and `/map` data.

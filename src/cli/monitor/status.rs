@@ -51,7 +51,9 @@ impl StatusArgs {
         match parsed {
             Ok((status, _)) if is_one_line => {
                 let unready = status.describe_unreadiness().map(|line| format!(". {line}"));
-                print_stdout(state.format_line(&(status.one_line_summary() + &unready.unwrap_or_default())))
+                print_stdout(
+                    state.format_line(&(status.account.one_line_summary() + &unready.unwrap_or_default())),
+                )
             }
             Ok((_, reply)) => self.print_status(&reply),
             Err(message) if is_one_line => print_stdout(state.format_line(&redact_url_credentials(&message))),
@@ -78,7 +80,8 @@ impl StatusArgs {
 }
 
 fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
-    let mut out = format!("{}\n{}\n", status.one_line_summary(), status_text::format_server_line(status));
+    let mut out =
+        format!("{}\n{}\n", status.account.one_line_summary(), status_text::format_server_line(status));
     if let Some(line) = status.describe_unreadiness() {
         out += &format!("{line}\n");
     }

@@ -18,7 +18,7 @@ impl PluginState {
     /// Rates the most severe problem. A server that is withdrawn or shutting down gets at least a warning,
     /// and one that is still starting is unknown.
     pub(super) fn from_status(status: &ServerStatus) -> PluginState {
-        let worst = status.problems().iter().map(|problem| problem.severity).max();
+        let worst = status.account.problems.iter().map(|problem| problem.severity).max();
         if worst == Some(AlertSeverity::Critical) || !status.account.are_viewers_served() {
             PluginState::Critical
         } else if worst == Some(AlertSeverity::Warning) || status.describe_unreadiness().is_some() {

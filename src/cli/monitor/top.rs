@@ -143,7 +143,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
     let query_rate = status.answered.saturating_sub(first.status.answered) as f64 / seconds;
     let mut out = vec![
         format!("{query_rate:.0} queries/s   {}", status_text::format_server_line(status)),
-        status.one_line_summary(),
+        status.account.one_line_summary(),
     ];
 
     let then = answer_counts(&first.status);
@@ -166,7 +166,7 @@ fn render_frame(first: &StatusSample, last: &StatusSample, use_color: bool) -> V
             format!("{:9.0}", steered(key) / seconds),
             format!("{share:10.0}%"),
             format!("{in_rotation}/{nodes}"),
-            if matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting) {
+            if matches!(cluster.state, DisplayState::Down | DisplayState::Starting) {
                 "   –".into()
             } else if let Some(load) = cluster.reported_load {
                 format!("{:4.0}%", 100.0 * load)

@@ -99,8 +99,8 @@ fn describe_problems(target: &TargetStatus) -> String {
         |remaining_secs: u64| format!("flapping, in hold-down for another {}", format_age(remaining_secs));
     let parts = [
         target.rotation_notice().map(String::from),
-        target.health().cause.clone(),
-        target.health().held_down_for_s.map(hold_down),
+        target.health.cause.clone(),
+        target.health.held_down_for_s.map(hold_down),
         target.active_override.as_ref().map(|pinned| format!("override {}: {}", pinned.verdict, pinned.why)),
         target.drain.then(|| "draining at the node's request".into()),
         target.warning.clone(),
@@ -114,12 +114,12 @@ fn describe_problems(target: &TargetStatus) -> String {
 /// A vote that agrees with this nameserver's own result needs no mention.
 fn source_notice(target: &TargetStatus) -> Option<&'static str> {
     let is_own_result =
-        target.decided_by == VerdictSource::Votes && target.local.verdict == target.health().verdict;
+        target.decided_by == VerdictSource::Votes && target.local.verdict == target.health.verdict;
     if is_own_result { None } else { describe_source(target.decided_by, &target.address) }
 }
 
 pub(crate) fn has_problem(target: &TargetStatus) -> bool {
-    target.health().verdict != DisplayState::Up || !describe_problems(target).is_empty()
+    target.health.verdict != DisplayState::Up || !describe_problems(target).is_empty()
 }
 
 pub(crate) fn problem_node_rows(status: &ServerStatus) -> Vec<Vec<String>> {
@@ -141,8 +141,8 @@ pub(crate) fn rows_by_node<'v>(
     for (cluster, target) in targets {
         let row = target_row(cluster, target);
         // Durations differ from address to address.
-        let cause = strip_digits(target.health().cause.as_deref().unwrap_or_default());
-        let is_held_down = target.health().held_down_for_s.is_some();
+        let cause = strip_digits(target.health.cause.as_deref().unwrap_or_default());
+        let is_held_down = target.health.held_down_for_s.is_some();
         // A check that counts clients gets its own row, which shows the count.
         let counting_check = target.clients.map(|_| &target.check);
         let problem =
@@ -168,7 +168,7 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
     let node = format!("{cluster}/{node}");
     let problems = Some(describe_problems(target)).filter(|problems| !problems.is_empty());
     let is_dissenting =
-        target.local.verdict == DisplayState::Down && target.health().verdict == DisplayState::Up;
+        target.local.verdict == DisplayState::Down && target.health.verdict == DisplayState::Up;
     let dissent = if is_dissenting { target.local.cause.as_ref() } else { None };
     let source = match (dissent, target.decided_by) {
         (Some(cause), VerdictSource::Votes) => {
@@ -186,7 +186,7 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         address.clone(),
         check.to_string(),
         target.display_state().display_name().into(),
-        format_age(target.health().age_s),
+        format_age(target.health.age_s),
         details.join("; "),
     ]
 }
@@ -224,7 +224,7 @@ pub(crate) fn problem_rows(status: &ServerStatus) -> Vec<Vec<String>> {
         };
         vec![problem.severity.name().to_owned(), description]
     };
-    truncate_rows(status.problems().iter().map(row).collect(), "steerdns status --format json")
+    truncate_rows(status.account.problems.iter().map(row).collect(), "steerdns status --format json")
 }
 
 /// Truncates to `MAX_ROWS`, and adds a row that counts the rest and names the `command` that lists them all.

@@ -343,15 +343,6 @@ impl ServerStatus {
         (!self.fleet.is_null()).then(|| FleetStatus::deserialize(&self.fleet).unwrap_or_default())
     }
 
-    pub fn one_line_summary(&self) -> String {
-        match self.account.one_line_summary() {
-            line if line.is_empty() => {
-                "No summary is available because the server is running an older version of steerdns".into()
-            }
-            line => line,
-        }
-    }
-
     /// Returns the impact of `problem`, to follow the word "clients". Returns `None` instead of "are not affected"
     /// while clients of the problem's cluster are elsewhere, or of any cluster if it has none, because that would read as a
     /// statement about those too.
@@ -362,11 +353,5 @@ impl ServerStatus {
         let is_misleading =
             problem.viewers == ViewerImpact::Unaffected && clusters.any(|cluster| cluster.bypass.is_some());
         if is_misleading { None } else { Some(problem.viewers.description()) }
-    }
-
-    /// Returns the current problems, most severe first. For an older server that sends no summary, returns
-    /// its alerts.
-    pub fn problems(&self) -> &[ActiveProblem] {
-        if self.account.one_line_summary().is_empty() { &self.alerts } else { &self.account.problems }
     }
 }

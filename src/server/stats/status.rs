@@ -348,7 +348,7 @@ fn target_status(
         address: state.target.spec.format_address(),
         check: Arc::clone(&state.target.spec.key.check),
         probe: state.target.spec.format_probe_endpoint(),
-        fleet: Some(state.health.summarize(now)),
+        health: state.health.summarize(now),
         local: state.local.summarize(now),
         counts_as: state.effective_verdict.into(),
         active_override: effective.and_then(Option::as_ref).map(node_override_status),

@@ -64,7 +64,7 @@ impl DisplayState {
     }
 
     /// Derives a node's state from the states of its addresses under each check that services use.
-    pub(crate) fn from_address_states(
+    pub fn from_address_states(
         addresses: &[DisplayState],
         override_kind: Option<OverrideKind>,
         is_draining: bool,

@@ -1,6 +1,5 @@
 //! The status of clusters, their nodes, and the nodes' addresses in `/status`.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -116,9 +115,8 @@ pub struct TargetStatus {
     pub check: Arc<str>,
     /// Where probes are sent: an address or a host name, and a port.
     pub probe: String,
-    /// Earlier releases omit this; use [`TargetStatus::health`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fleet: Option<HealthSummary<DisplayState>>,
+    #[serde(rename = "fleet")]
+    pub health: HealthSummary<DisplayState>,
     /// The results of this nameserver's own probes.
     #[serde(flatten)]
     pub local: HealthSummary<DisplayState>,
@@ -157,7 +155,7 @@ pub struct TargetStatus {
 impl TargetStatus {
     /// Returns a phrase if DNS responses contain the address although it is shown as down or drained.
     pub fn rotation_notice(&self) -> Option<&'static str> {
-        let is_down = self.health().verdict == DisplayState::Down;
+        let is_down = self.health.verdict == DisplayState::Down;
         let is_withdrawn = self.drain
             || self.active_override.as_ref().is_some_and(|active| {
                 OverrideKind::parse(&active.verdict).is_none_or(OverrideKind::is_withdrawal)
@@ -172,23 +170,12 @@ impl TargetStatus {
 
     /// Returns a phrase such as "expires in 3 days" if the certificate expires soon.
     pub fn certificate_notice(&self) -> Option<String> {
-        // Earlier releases report only whole days.
-        if self.certificate_ends_soon != Some(true) {
-            return None;
-        }
-        let days = self.certificate_days_left?;
-        let seconds = self.certificate_expires_in_s.unwrap_or(days.max(1).saturating_mul(86_400));
-        Some(describe_expiry(std::time::Duration::from_secs(seconds)))
-    }
-
-    /// Returns the health record, or the local results if the server is too old to report one.
-    pub fn health(&self) -> &HealthSummary<DisplayState> {
-        self.fleet.as_ref().unwrap_or(&self.local)
+        Some(describe_expiry(std::time::Duration::from_secs(self.certificate_expires_in_s?)))
     }
 
     /// Returns the verdict in [`TargetStatus::health`], or `starting` while a discovered node is booting.
     pub fn display_state(&self) -> DisplayState {
-        if self.is_starting { DisplayState::Starting } else { self.health().verdict }
+        if self.is_starting { DisplayState::Starting } else { self.health.verdict }
     }
 }
 
@@ -215,41 +202,6 @@ pub struct NodeStateCounts {
 }
 
 impl ClusterStatus {
-    /// Returns the cluster's nodes with their states. For an older server, which reports only addresses, the
-    /// states are derived from those.
-    pub fn node_statuses(&self) -> Cow<'_, [NodeStatus]> {
-        if !self.nodes.is_empty() {
-            return Cow::Borrowed(&self.nodes);
-        }
-        let nodes = self.targets.chunk_by(|a, b| a.node == b.node).map(|targets| {
-            let override_kind =
-                targets[0].active_override.as_ref().and_then(|active| OverrideKind::parse(&active.verdict));
-            // With an `up` override, `counts_as` may be up although the checks fail, so `verdict` is used
-            // instead.
-            let address_state = |target: &TargetStatus| {
-                if override_kind.is_some() { target.health().verdict } else { target.counts_as }
-            };
-            let addresses: Vec<DisplayState> = targets.iter().map(address_state).collect();
-            let state = DisplayState::from_address_states(
-                &addresses,
-                override_kind,
-                targets.iter().any(|target| target.drain),
-            );
-            NodeStatus { node: Arc::clone(&targets[0].node), state }
-        });
-        Cow::Owned(nodes.collect())
-    }
-
-    /// Returns the cluster's state, deriving it from the addresses if an older server did not report it.
-    pub fn effective_state(&self) -> DisplayState {
-        match self.nodes.is_empty() {
-            true => DisplayState::from_node_states(
-                &self.node_statuses().iter().map(|node| node.state).collect::<Vec<_>>(),
-            ),
-            false => self.state,
-        }
-    }
-
     /// Returns a phrase such as "sheds 40% of its clients" if load balancing sends some of them elsewhere.
     pub fn shedding_notice(&self) -> Option<String> {
         let load = self.load.as_ref().filter(|load| load.shed_share > 0.0)?;
@@ -314,7 +266,7 @@ impl ClusterStatus {
     }
 
     pub fn count_nodes(&self) -> NodeStateCounts {
-        let nodes = self.node_statuses();
+        let nodes = &self.nodes;
         // A standby that had no clients when it failed has no failover.
         let is_idle = self.share.is_some_and(|share| share.fraction == 0.0);
         let is_held_back = self.held_back_s.is_some() && !self.partly_held_back;

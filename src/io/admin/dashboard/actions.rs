@@ -38,7 +38,7 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
 }
 
 pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
-    render_target_actions(data, &cluster.cluster, cluster.effective_state(), cluster.held_back_s.is_some())
+    render_target_actions(data, &cluster.cluster, cluster.state, cluster.held_back_s.is_some())
 }
 
 pub(super) fn render_node_actions(

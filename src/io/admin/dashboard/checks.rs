@@ -25,11 +25,11 @@ pub(super) fn distinct_values<'t>(
 fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatus>> {
     let mut groups: Vec<Vec<&TargetStatus>> = Vec::new();
     let problem = |target: &'t TargetStatus| {
-        (target.display_state(), &target.health().cause, target.health().held_down_for_s.is_some())
+        (target.display_state(), &target.health.cause, target.health.held_down_for_s.is_some())
     };
     for target in targets
         .iter()
-        .filter(|target| target.health().verdict != DisplayState::Up || target.health().cause.is_some())
+        .filter(|target| target.health.verdict != DisplayState::Up || target.health.cause.is_some())
     {
         match groups.iter_mut().find(|group| problem(group[0]) == problem(target)) {
             Some(group) => group.push(target),
@@ -43,7 +43,7 @@ fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatu
 pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
     let problems = group_by_problem(targets);
     let address_count = distinct_values(targets, |target| &target.address).len();
-    let healthy_secs = targets.iter().map(|target| target.health().age_s).min().unwrap_or(0);
+    let healthy_secs = targets.iter().map(|target| target.health.age_s).min().unwrap_or(0);
     let unprobeable =
         targets.iter().filter(|target| target.follows_other_family).map(|target| &target.address);
     let unprobeable: std::collections::BTreeSet<_> = unprobeable.collect();
@@ -56,9 +56,9 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
                     b { (distinct_values(group, |target| &target.check).join(" and ")) }
                     @let failing = distinct_values(group, |target| &target.address);
                     @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
-                    ": " (target.display_state().display_name()) " for " (format_duration(target.health().age_s))
-                    @if let Some(cause) = &target.health().cause { ", " q { (render_message(cause)) } }
-                    @if let Some(remaining_secs) = target.health().held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
+                    ": " (target.display_state().display_name()) " for " (format_duration(target.health.age_s))
+                    @if let Some(cause) = &target.health.cause { ", " q { (render_message(cause)) } }
+                    @if let Some(remaining_secs) = target.health.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                     @if let Some(notice) = target.rotation_notice() { "; " (notice) }
                 }
             }

@@ -211,7 +211,7 @@ pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus
     let has_queries = data.status.share_window.is_some()
         && cluster.failover.is_none()
         && cluster.share.is_some_and(|share| share.fraction > 0.0);
-    if cluster.effective_state() != DisplayState::Up || has_queries {
+    if cluster.state != DisplayState::Up || has_queries {
         return None;
     }
     let reason = served.unused?;

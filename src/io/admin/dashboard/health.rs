@@ -89,7 +89,7 @@ impl HealthBadge {
         let down = |label| HealthBadge { category: HealthCategory::Down, icon: "down", label };
         let is_short =
             cluster.bypass.as_ref().is_some_and(|bypass| bypass.reasons.contains(&DisplacementReason::Short));
-        match cluster.effective_state() {
+        match cluster.state {
             DisplayState::PartlyDown if cluster.failover.is_some() => down("out of rotation"),
             DisplayState::PartlyDown if is_short => down("below min_nodes"),
             DisplayState::PartlyOut if cluster.failover.is_some() => degraded("out of rotation"),
@@ -121,7 +121,7 @@ pub(super) enum ClusterUtilization {
 impl ClusterUtilization {
     /// Returns `None` if there is neither a report nor load balancing.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
-        let is_down = matches!(cluster.effective_state(), DisplayState::Down | DisplayState::Starting);
+        let is_down = matches!(cluster.state, DisplayState::Down | DisplayState::Starting);
         if !is_down && let Some(fraction) = cluster.reported_load {
             return Some(ClusterUtilization::Reported(fraction));
         }

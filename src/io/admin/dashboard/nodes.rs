@@ -36,7 +36,7 @@ impl<'s> NodeRow<'s> {
             by_node.entry(&*target.node).or_default().push(target);
         }
         let mut rows = Vec::new();
-        for status in cluster.node_statuses().into_owned() {
+        for status in cluster.nodes.iter().cloned() {
             let targets = by_node.get(&*status.node).cloned().unwrap_or_default();
             let load = targets.iter().filter_map(|target| target.load).reduce(f64::max);
             let utilization = load.map(ClusterUtilization::Reported);
@@ -48,7 +48,7 @@ impl<'s> NodeRow<'s> {
     }
 
     pub(super) fn cause(&self) -> Option<&str> {
-        self.targets.iter().find_map(|target| target.health().cause.as_deref())
+        self.targets.iter().find_map(|target| target.health.cause.as_deref())
     }
 
     /// Returns whether a search finds this node by its name, addresses or health check errors, or by the name
@@ -57,7 +57,7 @@ impl<'s> NodeRow<'s> {
         let name = format!("{}/{}", cluster.cluster, self.status.node);
         let mut fields = vec![name.as_str(), cluster.region.as_deref().unwrap_or_default()];
         for target in &self.targets {
-            fields.extend([target.address.as_str(), target.health().cause.as_deref().unwrap_or_default()]);
+            fields.extend([target.address.as_str(), target.health.cause.as_deref().unwrap_or_default()]);
         }
         search.matches(fields)
     }
