@@ -13,7 +13,6 @@ use crate::cli::support::status_text::format_override;
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::parse_duration;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::legacy;
 use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_io::admin::responses::ChangeOutcome;
 
@@ -91,18 +90,10 @@ impl DrainArgs {
 
         let reply = self.set.request_override(target, verdict)?;
         change.print_outcome(&reply);
-        let ChangeOutcome { outcome, resolved: parameters } = parse_reply(&reply)?;
+        let parameters = parse_reply::<ChangeOutcome>(&reply)?.resolved.unwrap_or_default();
 
-        let resolved = match &parameters {
-            Some(parameters) => parameters.target.as_deref(),
-            None => legacy::parse_override_target(&outcome),
-        };
-        let resolved = resolved.unwrap_or(target);
-        let has_requested_start = |entry: &OverrideStatus| match (&parameters, &entry.begins) {
-            (Some(parameters), start) => parameters.begins == *start,
-            (None, Some(start)) => legacy::has_override_start(&outcome, start),
-            (None, None) => self.set.at.is_none(),
-        };
+        let resolved = parameters.target.as_deref().unwrap_or(target);
+        let has_requested_start = |entry: &OverrideStatus| entry.begins == parameters.begins;
         let entries = fetch_overrides(server, resolved, verdict)?.into_iter().filter(has_requested_start);
 
         match entries.max_by_key(|entry| entry.fleet) {

@@ -52,13 +52,10 @@ impl AwaitedOverride {
             )
         })?;
         match &entry.progress {
-            None if entry.nodes.is_empty() => Err(format!(
+            None => Err(format!(
                 "not safe to stop {target}: its `{verdict}` override no longer matches any node; the machine \
                  may be in rotation under another name"
             )),
-            None => {
-                Err("the running server does not support `--wait`; upgrade and restart the server".to_owned())
-            }
             Some(progress) if progress.in_rotation.is_empty() => Ok(progress),
             Some(progress) if !progress.unpaired.is_empty() => {
                 Err(format!("not safe to stop {target}: {}", progress.describe_rotation()))

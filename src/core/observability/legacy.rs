@@ -1,9 +1,8 @@
 //! Extracts from the messages of earlier releases what later releases put into fields. Call these
-//! functions only for a stored entry or a reply that lacks the field, or must be matched with one that does.
+//! functions only for a stored entry that lacks the field, or must be matched with one that does.
 //! The texts here belong to those releases, and must not follow a rewording.
 
 use crate::authority::publisher::changes::MembershipEvent;
-use crate::base::time::humanize_rfc3339;
 use crate::dns::wire::digest::stable_digest;
 use crate::health::overrides::OverrideStage;
 use crate::observability::alert::legacy::DRILL_PREFIX;
@@ -78,16 +77,6 @@ pub(super) fn parse_parameters(parameters: &str) -> [&str; 3] {
 /// or `sin/sin-1: override cleared`.
 pub fn parse_override_target(outcome: &str) -> Option<&str> {
     outcome.split(" (").next()?.split(": ").next().filter(|target| !target.is_empty())
-}
-
-/// Returns whether the outcome of an override request names the scheduled `start` (RFC 3339).
-pub fn has_override_start(outcome: &str, start: &str) -> bool {
-    outcome.lines().next().is_some_and(|summary| summary.contains(&humanize_rfc3339(start)))
-}
-
-/// Returns whether an override request was rejected only because it was not confirmed.
-pub fn is_confirmation_error(message: &str) -> bool {
-    message.trim_end().ends_with("pass `--yes` to confirm")
 }
 
 /// Returns the abbreviated ID that starts the outcome of a rollback: `commit c0ffee …`.

@@ -19,7 +19,6 @@ use super::http::with_drain_deadline;
 use super::problem::ReceivedProblem;
 use super::routes::build_router;
 use crate::private_dir;
-use steerdns_core::observability::legacy;
 
 /// The socket's file name in the state directory.
 pub const SOCKET_FILE: &str = "control.sock";
@@ -142,7 +141,7 @@ pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> 
         return Ok(read_body_text(response).await?);
     }
     let ReceivedProblem { detail, needs_confirmation } = read_problem(response).await?;
-    Err(match needs_confirmation || legacy::is_confirmation_error(&detail) {
+    Err(match needs_confirmation {
         true => CallError::Unconfirmed(detail),
         false => CallError::Rejected(detail),
     })

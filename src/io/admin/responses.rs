@@ -51,7 +51,7 @@ pub struct ReplaceStatus {
 pub struct ChangeOutcome {
     /// The message for the operator.
     pub outcome: String,
-    /// Set for overrides and pins, except by earlier releases.
+    /// Set for overrides and pins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolved: Option<ResolvedParameters>,
 }

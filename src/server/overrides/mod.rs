@@ -80,7 +80,6 @@ impl OverrideEffect {
     }
 
     pub(crate) fn format_confirmation_error(&self) -> String {
-        // The commands of earlier releases recognize this error by its last line.
         format!("{} (not applied){}\npass `--yes` to confirm", self.summary, self.warnings)
     }
 
@@ -249,7 +248,6 @@ pub(crate) fn prepare_change(
                     format_time_span(delay)
                 )
             });
-            // `drain --wait` of earlier releases reads the prefix `TARGET (` and the start time.
             let summary = format!("{} ({count}): {} {start}{end}", entry.target, entry.kind.keyword());
             let predecessor = describe_predecessor(overrides, &entry);
             let effect = OverrideEffect { summary, predecessor, ..predict_effect(publisher, entry) };

@@ -1,5 +1,5 @@
-//! Tests that commands and restarts use the fields of replies and audit log entries, whatever their wording, and
-//! fall back to the text for earlier releases.
+//! Tests that commands and restarts use the fields of replies and audit log entries, whatever their wording. Only
+//! stored entries of earlier releases fall back to the text.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -30,13 +30,14 @@ fn reword(json: &mut Value) {
 /// Removes the fields that earlier releases do not have.
 fn downgrade(json: &mut Value) {
     if let Some(object) = json.as_object_mut() {
-        object.retain(|key, _| key != "resolved" && key != "needs_confirmation");
+        object.retain(|key, _| key != "resolved");
     }
 }
 
 /// Starts a control socket that forwards to the server of `fixture` and rewrites its replies. Returns the
 /// socket and a configuration that points to it.
-fn start_proxy(fixture: &ServerFixture, name: &str, rewrite: Rewrite) -> (PathBuf, PathBuf) {
+fn start_proxy(fixture: &ServerFixture) -> (PathBuf, PathBuf) {
+    let name = "proxy";
     let config_name = format!("{name}.toml");
     fixture.write_file(&config_name, &format!("state = \"{name}\"\n{SERVER_TOML}"));
     fs::create_dir(fixture.path(name)).unwrap();
@@ -51,7 +52,7 @@ fn start_proxy(fixture: &ServerFixture, name: &str, rewrite: Rewrite) -> (PathBu
             server.read_to_string(&mut response).unwrap();
             let (head, body) = response.split_once("\r\n\r\n").unwrap();
             let mut json: Value = serde_json::from_str(body).unwrap();
-            rewrite(&mut json);
+            reword(&mut json);
             let (status, body) = (head.lines().next().unwrap(), json.to_string());
             let response = format!("{status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             client.write_all(response.as_bytes()).unwrap();
@@ -64,20 +65,17 @@ fn start_proxy(fixture: &ServerFixture, name: &str, rewrite: Rewrite) -> (PathBu
 fn drain_waits_for_the_override_that_it_set() {
     let fixture = ServerFixture::new();
     fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("5s", "1h"));
-    let server = fixture.start_warm_server();
-    for (name, rewrite) in [("new", reword as Rewrite), ("old", downgrade)] {
-        let (_, config) = start_proxy(&fixture, name, rewrite);
-        let wait = |extra_args: &[&str]| {
-            let args = ["drain", "sin-1", "--why", "disk", "--wait", "--timeout", "0s"];
-            String::from_utf8(run_steerdns(&[&args[..], extra_args].concat(), &config).stderr).unwrap()
-        };
-        let message = wait(&[]);
-        assert!(message.contains("\nsin/sin-1: caches expire within "), "{name}: {message}");
-        let date = format_date(unix_now() + Duration::from_secs(2 * 86_400));
-        let message = wait(&["--at", &format!("{date} 12:00")]);
-        assert!(message.contains(&format!(", by {date} ")), "{name}: {message}");
-        server.cli_stdout(&["clear", "sin-1"]);
-    }
+    let _server = fixture.start_warm_server();
+    let (_, config) = start_proxy(&fixture);
+    let wait = |extra_args: &[&str]| {
+        let args = ["drain", "sin-1", "--why", "disk", "--wait", "--timeout", "0s"];
+        String::from_utf8(run_steerdns(&[&args[..], extra_args].concat(), &config).stderr).unwrap()
+    };
+    let message = wait(&[]);
+    assert!(message.contains("\nsin/sin-1: caches expire within "), "{message}");
+    let date = format_date(unix_now() + Duration::from_secs(2 * 86_400));
+    let message = wait(&["--at", &format!("{date} 12:00")]);
+    assert!(message.contains(&format!(", by {date} ")), "{message}");
 }
 
 #[test]
@@ -86,15 +84,13 @@ fn missing_confirmation_is_distinguished_from_other_rejections() {
     fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}[reload]\nlosses = \"hold\"\n"));
     let _server = fixture.start_warm_server();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    for (name, rewrite) in [("new", reword as Rewrite), ("old", downgrade)] {
-        let (socket, _) = start_proxy(&fixture, name, rewrite);
-        let force_down = |target: &str| {
-            let body = json!({ "target": target, "verdict": "down", "why": "a test" }).to_string();
-            runtime.block_on(call_server(&socket, "POST", "/overrides", body))
-        };
-        assert!(matches!(force_down("*"), Err(CallError::Unconfirmed(_))), "{name}");
-        assert!(matches!(force_down("nowhere"), Err(CallError::Rejected(_))), "{name}");
-    }
+    let (socket, _) = start_proxy(&fixture);
+    let force_down = |target: &str| {
+        let body = json!({ "target": target, "verdict": "down", "why": "a test" }).to_string();
+        runtime.block_on(call_server(&socket, "POST", "/overrides", body))
+    };
+    assert!(matches!(force_down("*"), Err(CallError::Unconfirmed(_))));
+    assert!(matches!(force_down("nowhere"), Err(CallError::Rejected(_))));
 }
 
 #[test]
