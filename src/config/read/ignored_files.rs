@@ -73,10 +73,7 @@ pub(super) fn lint_unicode_file_name(directory: &SpannedValue<PathBuf>, stem: &s
         Some(ascii) => format!("rename the file to `{ascii}.zone`, the ASCII form of the name (RFC 5891)"),
         None => COPY_HINT.into(),
     };
-    // steerdns 0.1 does not report names with combining accents or escapes, so they pass `check --strict`.
-    let is_new = stem.contains(|c: char| matches!(c, '\u{300}'..='\u{36f}' | '\\'));
-    let severity = if is_new { Severity::Note } else { Severity::Warning };
-    Some(Diagnostic { severity, ..Diagnostic::note(directory.span.clone(), message).with_hint(hint) })
+    Some(Diagnostic::warning(directory.span.clone(), message).with_hint(hint))
 }
 
 /// Returns a note if no client would query the zone of the file `<stem>.zone`, because the file is a copy, is

@@ -170,9 +170,6 @@ fn parse_rows(
     let mut rows: Vec<RttRow> = Vec::new();
     // Compare parsed values, not their spelling: `us` and `US` are the same country.
     let mut seen: HashMap<(RttOriginKey, Option<Country>, ClusterId), f64> = HashMap::new();
-    // A state can have a former and a present code, and a table may list both.
-    let mut seen_state_codes: HashMap<(String, ClusterId), f64> = HashMap::new();
-    let mut second_state_code: Option<SourceSpan> = None;
     // The first prefix that is longer than a client subnet, and the number of further ones.
     let mut long_prefixes: Option<(SpannedValue<Prefix>, usize)> = None;
     let mut fields = Vec::new();
@@ -185,18 +182,8 @@ fn parse_rows(
             continue;
         };
 
-        let mut is_first_rtt_of_code = false;
-        if let RttSource::Subdivision(_) = rtt.source {
-            let code = fields[parser.header.required_indices[0]].text.to_ascii_uppercase();
-            is_first_rtt_of_code = *seen_state_codes.entry((code, rtt.cluster)).or_insert(rtt.ms) == rtt.ms;
-        }
-
         match seen.get(&(RttOriginKey::new(rtt.source), rtt.country_filter, rtt.cluster)) {
             Some(first) if *first == rtt.ms => {}
-            Some(_) if is_first_rtt_of_code => {
-                second_state_code
-                    .get_or_insert_with(|| SourceSpan { source: Arc::clone(source), range: line.span() });
-            }
             Some(first) => parser.skip_line(&line, None, || {
                 (
                     format!(
@@ -242,10 +229,6 @@ fn parse_rows(
         let note = Diagnostic::note(SourceSpan { source: Arc::clone(source), range: 0..0 }, message);
         diagnostics
             .push(note.with_hint("`steerdns learn` drops these rows once it runs with this configuration"));
-    }
-    if let Some(span) = second_state_code {
-        let message = "an earlier row has another code for the same subdivision; using the first RTT";
-        diagnostics.push(Diagnostic::note(span, message));
     }
     (rows, diagnostics)
 }
@@ -727,11 +710,14 @@ mod tests {
     }
 
     #[test]
-    fn two_codes_for_one_state_are_a_note_and_a_repeated_code_is_a_warning() {
-        for (second, severity) in [("IN-TS", Severity::Note), ("in-tg", Severity::Warning)] {
+    fn second_row_for_a_state_is_a_duplicate_under_any_of_its_codes() {
+        for second in ["IN-TS", "in-tg"] {
             let (rows, diagnostics) = parse_text(&format!("from,cluster,ms\nIN-TG,sin,1\n{second},sin,2\n"));
             assert_eq!(rows.iter().map(|row| row.ms).collect::<Vec<_>>(), [1.0]);
-            assert_eq!(diagnostics.iter().map(|found| found.severity).collect::<Vec<_>>(), [severity]);
+            assert_eq!(
+                diagnostics.iter().map(|found| found.severity).collect::<Vec<_>>(),
+                [Severity::Warning]
+            );
         }
     }
 

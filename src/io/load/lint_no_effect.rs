@@ -15,7 +15,7 @@ use steerdns_core::steering::slots::NODE_SLOTS;
 use steerdns_core::steering::unused_rules::UnusedRuleReason;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node, OverrideKind, WEIGHT_MAX};
 use steerdns_core::topology::geo::countries::{is_invalid_subdivision, subdivision_point};
-use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
+use steerdns_core::topology::geo::location::{Continent, Country};
 use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_core::topology::member_set::MemberSet;
 
@@ -111,17 +111,6 @@ pub(super) fn note_unmatched_carrier_rows(
     Some(Diagnostic::note(span.clone(), message).with_hint(ASN_DATABASE_HINT))
 }
 
-/// Returns whether two rules have a subdivision in common that their file spells with a former code.
-fn may_differ_by_former_code(policy: &Policy, rule: u32, earlier: u32, span: &SourceSpan) -> bool {
-    let own = &policy.rules[rule as usize].clients.subdivisions;
-    let earlier = &policy.rules[earlier as usize].clients.subdivisions;
-    span.source.text.split(['"', '\'']).any(|word| {
-        Subdivision::parse(word).is_some_and(|code| {
-            own.contains(&code) && earlier.contains(&code) && !code.to_string().eq_ignore_ascii_case(word)
-        })
-    })
-}
-
 fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut reported = HashSet::new();
     for route in &plan.routes {
@@ -137,11 +126,6 @@ fn warn_unmatched_rules(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut 
             diagnostics.push(match reason {
                 // Rules after a catch-all rule were already reported during linking.
                 UnusedRuleReason::Shadowed(earlier) if is_catch_all_rule(policy, earlier) => continue,
-                UnusedRuleReason::Shadowed(earlier) if may_differ_by_former_code(policy, rule, earlier, &rule_span) => {
-                    let message = "this rule is unreachable because an earlier rule matches the same subdivision";
-                    Diagnostic::note(rule_span, message)
-                        .with_hint("a subdivision's former and present codes match the same clients; merge the rules")
-                }
                 UnusedRuleReason::Shadowed(earlier) => {
                     let diagnostic =
                         warning("this rule is unreachable because earlier rules match all of its clients")

@@ -159,10 +159,10 @@ fn unicode_name_in_a_punycode_zone_is_to_be_rewritten_instead_of_the_file_name()
 }
 
 #[test]
-fn decomposed_unicode_file_name_gets_a_note() {
+fn decomposed_unicode_file_name_gets_a_warning() {
     ConfigDir::new("")
         .write_file("zones/exa\u{308}mple.com.zone", ZONE_HEADER)
-        .assert_diagnostic(Note, "rename the file to `xn--exmple-cua.com.zone`");
+        .assert_diagnostic(Warning, "rename the file to `xn--exmple-cua.com.zone`");
 }
 
 #[test]

@@ -106,17 +106,17 @@ fn former_and_present_subdivision_codes_match_each_other() {
 }
 
 #[test]
-fn separate_rules_for_a_former_and_a_present_code_are_only_a_note() {
-    for (first, second, severity) in [
-        ("IN-TG", "IN-TS", Severity::Note),
-        ("IN-TS", "in-tg", Severity::Note),
-        ("IN-TS", "IN-TS", Severity::Warning),
-    ] {
+fn second_rule_for_a_subdivision_is_unreachable_under_any_of_its_codes() {
+    for (first, second) in [("IN-TG", "IN-TS"), ("IN-TS", "in-tg"), ("IN-TS", "IN-TS")] {
         let rules = format!(
             "subdivision = ['{first}'] }}\nprefer = ['sjc']\n[[policy.near.rule]]\nfrom = {{ subdivision = ['{second}']"
         );
         let found = load_with_rule(&rules, "IN-TS").diagnostics;
-        assert_eq!(Vec::from_iter(found.iter().map(|found| found.severity)), [severity], "{found:?}");
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|found| found.severity)),
+            [Severity::Warning],
+            "{found:?}"
+        );
     }
 }
 
