@@ -61,7 +61,7 @@ fn simulated_cluster_failure_moves_clients_but_node_failure_does_not() {
 
     let all = drill(&["--kill", "sin", "--kill", "fra"]);
     assert!(is_approx_equal(&all["unanswered"], &1.0.into()));
-    assert_eq!(all["services"][0]["moves"][0]["gets"], "dead nodes");
+    assert_eq!(all["services"][0]["moves"][0]["answer"], "dead nodes");
     // With one cluster already down, the other serves all clients, so killing it leaves none.
     let with_fra_down = drill(&["--kill", "sin", "--down", "fra"]);
     assert!(is_approx_equal(&with_fra_down["unanswered"], &1.0.into()), "{with_fra_down:#}");

@@ -1,6 +1,6 @@
 //! Accumulates the clients that move from one cluster to another in a simulated failure.
 
-use super::assignment::{ClientAssignment, FAIL_OPEN_LABEL};
+use super::assignment::ClientAssignment;
 use super::client_weights::ClientShare;
 use super::report::{FailoverMove, ShareBreakdown, WeightedPercentiles};
 use crate::authority::plan::Plan;
@@ -44,11 +44,6 @@ impl ClientFlow {
             from: key(self.from),
             to: key(self.to),
             outcome: self.to.outcome_label(),
-            outcome_class: if self.to == ClientAssignment::OtherFamily {
-                FAIL_OPEN_LABEL
-            } else {
-                self.to.outcome_label()
-            },
             part: share,
             added_km: added_ms
                 .filter(|_| policy.rtt_rows.is_empty())

@@ -114,10 +114,6 @@ pub struct FailoverMove {
     /// `servfail`.
     #[serde(rename = "answer")]
     pub outcome: &'static str,
-    /// The outcome, limited to the values of the first release for compatibility with scripts. `nodata` is
-    /// reported as `dead nodes`, because only down nodes remain in that family.
-    #[serde(rename = "gets")]
-    pub outcome_class: &'static str,
     /// The share of clients that make this move.
     #[serde(flatten)]
     pub part: ShareBreakdown,
