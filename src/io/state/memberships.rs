@@ -1,7 +1,6 @@
 //! Persists the nodes that clusters have from their inventories, so that a restart does not depend on the
 //! inventories.
 
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -18,13 +17,7 @@ struct StoredMemberships {
     clusters: Memberships,
 }
 
-/// If no cluster has any nodes, removes the file instead, because releases without service discovery reject a
-/// backup that contains it.
 pub fn write_memberships(directory: &Path, memberships: &Memberships) -> io::Result<()> {
-    if memberships.is_empty() {
-        let path = directory.join(MEMBERSHIPS_FILE);
-        return if path.exists() { fs::remove_file(path) } else { Ok(()) };
-    }
     let stored = StoredMemberships { version: FORMAT_VERSION, clusters: memberships.clone() };
     write_json(directory, MEMBERSHIPS_FILE, &stored)
 }
@@ -53,7 +46,6 @@ mod tests {
         let membership = ClusterMembership { retained: vec![node], ..ClusterMembership::default() };
         for memberships in [Memberships::new(), [("sin".to_owned(), membership)].into(), Memberships::new()] {
             write_memberships(directory.path(), &memberships).unwrap();
-            assert_eq!(directory.path().join(MEMBERSHIPS_FILE).exists(), !memberships.is_empty());
             assert_eq!(read_memberships(directory.path()), Ok(memberships));
         }
     }
