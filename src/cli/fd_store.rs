@@ -24,11 +24,11 @@ pub(super) fn take_passed_descriptors() -> io::Result<Vec<OwnedFd>> {
 pub(super) fn adopt_descriptors(passed: io::Result<Vec<OwnedFd>>) -> Arc<SocketPool> {
     let sockets = SocketPool::default();
     let passed = passed.unwrap_or_else(|error| {
-        tracing::warn!(target: "steerdns::cli::systemd", "ignored the file descriptors in LISTEN_FDS: {error}");
+        tracing::warn!("ignored the file descriptors in LISTEN_FDS: {error}");
         Vec::new()
     });
     for error in passed.into_iter().filter_map(|descriptor| sockets.adopt(descriptor).err()) {
-        tracing::warn!(target: "steerdns::cli::systemd", "ignored a file descriptor in LISTEN_FDS: {error}");
+        tracing::warn!("ignored a file descriptor in LISTEN_FDS: {error}");
     }
     Arc::new(sockets)
 }
@@ -51,7 +51,6 @@ pub(super) fn store_sockets(sockets: &SocketPool) {
     };
     if let Err(error) = sockets.list_in_use().and_then(|in_use| in_use.into_iter().try_for_each(store)) {
         tracing::warn!(
-            target: "steerdns::cli::systemd",
             "failed to store the listening sockets with systemd, so a restart will lose queries: {error}"
         );
     }

@@ -80,7 +80,6 @@ pub(super) fn complete_handover(
                 return Ok(Some(resumed));
             }
             Err(error) => tracing::error!(
-                target: "steerdns::cli::serve",
                 "cannot resume after a failed handover; answering without health checks until the \
                  configuration is fixed:\n{error}"
             ),

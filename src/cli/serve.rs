@@ -133,12 +133,12 @@ fn serve(
 ) -> Result<Option<SuccessorProcess>, String> {
     server.enable_handover();
     if let Some(admin) = server.admin_address() {
-        tracing::info!(target: "steerdns::cli::serve", "serving the dashboard and API on http://{admin}");
+        tracing::info!("serving the dashboard and API on http://{admin}");
     }
     // Log "answering on" only after all signal handlers are installed, so that a script can wait for it and
     // then send signals.
     let addresses: Vec<_> = server.addresses().iter().map(ToString::to_string).collect();
-    tracing::info!(target: "steerdns::cli::serve", "answering on {}", addresses.join(", "));
+    tracing::info!("answering on {}", addresses.join(", "));
     fd_store::store_sockets(server.sockets());
     systemd::notify_ready(&server.status_line());
 

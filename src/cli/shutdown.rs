@@ -16,7 +16,6 @@ pub(super) async fn wait_for_shutdown(server: &Server, term: &mut Signal, interr
     server.mark_shutting_down();
     systemd::notify_stopping_after(delay);
     tracing::info!(
-        target: "steerdns::cli::serve",
         "shutting down in {delay:?}; `/readyz` fails until then (send the signal again to stop immediately)"
     );
     let _ = tokio::time::timeout(delay, wait_for_signal(term, interrupt)).await;

@@ -18,7 +18,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// systemd's timeouts apply.
 pub(super) fn send_notification(states: &[NotifyState<'_>]) {
     if let Err(error) = notify(states) {
-        tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd: {error}");
+        tracing::warn!("failed to notify systemd: {error}");
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) fn notify_reloading() {
             NotifyState::Status("reloading the configuration"),
         ]),
         Err(error) => {
-            tracing::warn!(target: "steerdns::cli::systemd", "failed to notify systemd of a reload: {error}")
+            tracing::warn!("failed to notify systemd of a reload: {error}")
         }
     }
 }

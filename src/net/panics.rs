@@ -91,7 +91,6 @@ impl HandlerPanicLog {
         if let Some(description) = self.take_new_panic() {
             let packet = packet.reconstruct_hex(buf);
             tracing::error!(
-                target: "steerdns::net::panics",
                 %packet, "the query handler panicked at {description} (this is a bug); sent SERVFAIL in \
                           response to packet {packet}"
             );
@@ -103,7 +102,6 @@ impl HandlerPanicLog {
     pub(crate) fn log_transfer_panic(&self) {
         if let Some(description) = self.take_new_panic() {
             tracing::error!(
-                target: "steerdns::net::panics",
                 "a zone transfer panicked at {description} (this is a bug); the connection was closed"
             );
         }

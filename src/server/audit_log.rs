@@ -101,7 +101,7 @@ impl AuditLog {
         // During a handover, the old process still rejects dynamic updates. It can write this one file next to
         // the new process, because each append locks it.
         if let Err(error) = self.pending.append_to_log(&self.state_dir) {
-            tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry ({error}): {entry}");
+            tracing::error!("failed to write an audit log entry ({error}): {entry}");
         }
     }
 
@@ -167,7 +167,7 @@ impl AuditLog {
         if is_throttled {
             message += "; further attempts from this address are logged at most once every 6 seconds";
         }
-        tracing::warn!(target: "steerdns::server::clerk", %from, "{message}");
+        tracing::warn!(%from, "{message}");
         let actor = AuditActor::new("unknown".into(), from.to_canonical().to_string());
         self.record_in_background("token", &actor, &Value::Null, &Err(message));
     }
@@ -210,7 +210,7 @@ impl PendingAuditEntries {
 }
 
 fn log_unwritten_entry(entry: &Value) {
-    tracing::error!(target: "steerdns::server::clerk", "failed to write an audit log entry (will retry): {entry}");
+    tracing::error!("failed to write an audit log entry (will retry): {entry}");
 }
 
 #[cfg(test)]

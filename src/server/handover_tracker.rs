@@ -127,11 +127,11 @@ impl HandoverTracker {
     pub(crate) async fn finish(&self, audit: AuditContext, result: Result<String, String>) {
         let (state, outcome) = match result.clone() {
             Ok(outcome) => {
-                tracing::info!(target: "steerdns::server::handover", "{outcome}");
+                tracing::info!("{outcome}");
                 (ReplaceState::Succeeded, outcome)
             }
             Err(outcome) => {
-                tracing::error!(target: "steerdns::server::handover", "{outcome}");
+                tracing::error!("{outcome}");
                 (ReplaceState::Failed, outcome)
             }
         };

@@ -95,10 +95,7 @@ fn issue_own_credentials(
     let text = serde_json::to_string_pretty(&credentials).map_err(|error| error.to_string())?;
     state::write_credentials(state_dir, &text)
         .map_err(|error| format!("cannot write `{}`: {error}", file.display()))?;
-    tracing::info!(
-        target: "steerdns::server::fleet",
-        "issued a fleet certificate for {name} with the CA key `{path}`"
-    );
+    tracing::info!("issued a fleet certificate for {name} with the CA key `{path}`");
     Ok(credentials)
 }
 

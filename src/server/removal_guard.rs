@@ -228,7 +228,7 @@ fn read_stored_rotation(state_dir: &Path) -> RotationState {
 /// Returns an empty baseline if the previous run saved none.
 pub(crate) fn read_baseline(state_dir: &Path) -> StoredRemovalBaseline {
     let baseline = state::read_removal_baseline(state_dir).unwrap_or_else(|error| {
-        tracing::warn!(target: "steerdns::server::offering", "{error}");
+        tracing::warn!("{error}");
         None
     });
     baseline.unwrap_or_default()

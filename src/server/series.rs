@@ -25,7 +25,7 @@ pub(crate) async fn record_series(context: ServerContext) {
     let ServerContext { snapshot_cell, stats, state_dir, state_writer, mut shutdown, .. } = context;
     let (file, store, warning) = block_in_place(|| SeriesFile::load(&state_dir));
     if let Some(warning) = warning {
-        tracing::warn!(target: "steerdns::server::keeping", "{warning}");
+        tracing::warn!("{warning}");
     }
 
     let mut sampler = stats.resume_series(store);
@@ -84,7 +84,6 @@ impl SeriesSaver {
         let result = self.save();
         if let (false, Err(error)) = (self.is_failing.swap(result.is_err(), Ordering::Relaxed), result) {
             tracing::warn!(
-                target: "steerdns::server::keeping",
                 "failed to write `{SERIES_FILE}`: {error}; the dashboard's graphs will have a gap if the \
                  server restarts before a retry succeeds"
             );

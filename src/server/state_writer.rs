@@ -267,16 +267,12 @@ fn report_attempt(
     match result {
         Ok(()) => {
             if stats.state.write_errors.record_success(name, file.queued_at) {
-                tracing::info!(
-                    target: "steerdns::server::keeping",
-                    "wrote `{name}` successfully after earlier failures"
-                );
+                tracing::info!("wrote `{name}` successfully after earlier failures");
             }
         }
         Err(error) => {
             if stats.state.write_errors.record_failure(name, error, unix_now()) {
                 tracing::error!(
-                    target: "steerdns::server::keeping",
                     "failed to write `{name}`: {error}; unsaved changes will be lost if the server restarts \
                      before a retry succeeds"
                 );

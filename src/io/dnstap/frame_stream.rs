@@ -71,7 +71,6 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
             Ok(mut stream) => {
                 if short_lived < MAX_LOGGED_SHORT_CONNECTIONS {
                     tracing::info!(
-                        target: "steerdns::dnstap::stream",
                         %reader, "connected to dnstap reader {reader}"
                     );
                 }
@@ -86,7 +85,6 @@ pub async fn run_writer(reader: DnstapEndpoint, queue: Arc<FrameQueue>, counters
 
         if failures == 0 && short_lived <= MAX_LOGGED_SHORT_CONNECTIONS {
             tracing::warn!(
-                target: "steerdns::dnstap::stream",
                 %reader, "dnstap reader {reader} is unavailable: {error}; dropping messages until the \
                           connection is restored"
             );

@@ -170,7 +170,7 @@ async fn supervise_engine(
         let engine = match spawn_chitchat(chitchat_config(&name, generation), values, &transport).await {
             Ok(engine) => engine,
             Err(error) => {
-                tracing::error!(target: "steerdns::fleet::gossip", "failed to start gossip: {error:#}");
+                tracing::error!("failed to start gossip: {error:#}");
                 tokio::time::sleep(RESTART_DELAY).await;
                 continue;
             }
@@ -194,11 +194,10 @@ async fn supervise_engine(
         tokio::select! {
             ended = ended => {
                 let reason = ended.err().map(|error| format!("{error:#}")).unwrap_or_default();
-                tracing::error!(target: "steerdns::fleet::gossip", "gossip stopped unexpectedly and will be restarted: {reason}");
+                tracing::error!("gossip stopped unexpectedly and will be restarted: {reason}");
             }
             () = wait_for_size_limit(&engine) => {
                 tracing::error!(
-                    target: "steerdns::fleet::gossip",
                     "the fleet's gossip state exceeds {} MiB; restarting gossip", MAX_STATE_BYTES >> 20
                 );
                 engine.abort();
@@ -262,7 +261,6 @@ impl LocalValues {
         }
         if self.rejected_keys.insert(key.to_owned()) {
             tracing::error!(
-                target: "steerdns::fleet::gossip",
                 "cannot publish `{key}` to the fleet: the entry is {len} bytes, but the limit is {MAX_ENTRY_LEN}"
             );
         }

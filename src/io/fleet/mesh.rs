@@ -278,10 +278,7 @@ impl FleetMesh {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::error!(
-                        target: "steerdns::fleet::mesh",
-                        "failed to accept a fleet connection: {error}"
-                    );
+                    tracing::error!("failed to accept a fleet connection: {error}");
                     sleep(RECONNECT_BACKOFF.0).await;
                     continue;
                 }
@@ -347,10 +344,7 @@ impl FleetMesh {
                         Ok(()) => (delay, last_error) = (RECONNECT_BACKOFF.0, String::new()),
                         Err(reason) => {
                             if reason != last_error {
-                                tracing::info!(
-                                    target: "steerdns::fleet::mesh",
-                                    "cannot connect to fleet peer {address}: {reason}"
-                                );
+                                tracing::info!("cannot connect to fleet peer {address}: {reason}");
                             }
                             delay = (2 * delay).min(RECONNECT_BACKOFF.1);
                             last_error = reason;
@@ -587,7 +581,6 @@ impl FleetMesh {
         if is_new {
             last_logged.insert(log_key, now);
             tracing::warn!(
-                target: "steerdns::fleet::mesh",
                 %from, "closed a fleet connection: {reason}"
             );
         }

@@ -229,7 +229,6 @@ pub async fn run_delivery_loop(
             Err(DeliveryError::Permanent(reason)) => {
                 counters[NotificationCount::Refused].increment_shared();
                 tracing::error!(
-                    target: "steerdns::courier",
                     receiver = %name, summary = %notification.summary,
                     "dropped a notification because receiver {name} rejected it: {reason}"
                 );
@@ -291,7 +290,6 @@ impl RetryBackoff {
         let name = &self.name;
         if self.failure_count == 0 {
             tracing::warn!(
-                target: "steerdns::courier",
                 receiver = %name, "failed to deliver a notification to receiver {name} (will retry): {error}"
             );
         }
@@ -310,7 +308,6 @@ impl RetryBackoff {
         let name = &self.name;
         if std::mem::take(&mut self.failure_count) > 0 {
             tracing::info!(
-                target: "steerdns::courier",
                 receiver = %name, "notification delivery to receiver {name} has recovered"
             );
         }
@@ -371,7 +368,6 @@ async fn send_or_shorten<Sending: Future<Output = Result<(), DeliveryError>>>(
         if result.is_ok() {
             let name = destination.name();
             tracing::warn!(
-                target: "steerdns::courier",
                 receiver = %name, summary = %notification.summary,
                 "sent only the summary to receiver {name} because the full notification was rejected: \
                  {reason}"

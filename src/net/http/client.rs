@@ -64,7 +64,6 @@ impl RequestClient {
         if !self.is_identified && !config.proxy_warning_logged.swap(true, Ordering::Relaxed) {
             let proxy = self.endpoints.peer.ip().to_canonical();
             tracing::warn!(
-                target: "steerdns::net::http::client",
                 %proxy,
                 "HTTPS proxy {proxy} does not forward client addresses, so its clients are routed based on \
                  the proxy's address; configure the proxy to send X-Forwarded-For or the header set in \

@@ -124,7 +124,6 @@ impl ActiveTransfer {
         );
         let kind = if transfer.qtype() == rtype::AXFR { "AXFR" } else { "IXFR" };
         tracing::info!(
-            target: "steerdns::net::stream::connection",
             %zone, serial, secondary = %peer, messages, octets,
             "transferred zone {zone} (serial {serial}) to {peer} via {kind}"
         );

@@ -304,7 +304,7 @@ impl AdminBackend for ServerBackend {
         let key = format!("{from} {reason}");
         let count = lock_ignore_poison(&self.rejected_heartbeats).count_rejection(&key, Instant::now());
         if count > 0 {
-            tracing::warn!(target: "steerdns::server::balancing", %from, count, "rejected an SRS heartbeat: {reason}");
+            tracing::warn!(%from, count, "rejected an SRS heartbeat: {reason}");
         }
     }
 }

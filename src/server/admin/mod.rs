@@ -41,7 +41,7 @@ pub(crate) fn bind_admin_listener(
         Ok(listener) => Ok(Some(listener)),
         Err(message) if is_first_start(config) => Err(StartError(message)),
         Err(message) => {
-            tracing::error!(target: "steerdns::server::desks", "skipped the admin listener: {message}");
+            tracing::error!("skipped the admin listener: {message}");
             stats.state.listeners.record_closed(message.into(), unix_now());
             Ok(None)
         }
@@ -70,7 +70,7 @@ pub(crate) fn start_admin_listener(
     });
     let task = runtime.spawn(async move {
         if let Err(error) = http::serve(listener, backend, stopped).await {
-            tracing::error!(target: "steerdns::server::desks", "the admin listener failed: {error}");
+            tracing::error!("the admin listener failed: {error}");
         }
     });
     Ok(Some((address, task)))
@@ -109,7 +109,7 @@ pub(crate) fn start_control_socket(
                 Some(admin) => format!("commands are accepted only on the admin listener ({})", admin.listen),
                 None => "commands are unavailable because `[admin]` is not configured".into(),
             };
-            tracing::error!(target: "steerdns::server::desks", "{message}; state will not be saved across restarts, and {fallback}");
+            tracing::error!("{message}; state will not be saved across restarts, and {fallback}");
             stats.state.write_errors.record_failure(SOCKET_FILE, &message, unix_now());
             None
         }
@@ -131,7 +131,7 @@ pub(crate) fn start_control_socket(
             bound = control::bind(&path).await.ok();
         };
         if stats.state.write_errors.record_success(SOCKET_FILE, Instant::now()) {
-            tracing::info!(target: "steerdns::server::desks", "the control socket `{}` is now available", path.display());
+            tracing::info!("the control socket `{}` is now available", path.display());
         }
 
         handover.keep_control_listener(listener.as_fd());
@@ -143,7 +143,7 @@ pub(crate) fn start_control_socket(
         };
         let is_passed_on = move || handover.is_running();
         if let Err(error) = control::serve(listener, &path, backend, stopped, is_passed_on).await {
-            tracing::error!(target: "steerdns::server::desks", "the control socket failed: {error}");
+            tracing::error!("the control socket failed: {error}");
         }
     }))
 }

@@ -27,7 +27,7 @@ pub(super) async fn withdraw_server(
     let result = if why.is_empty() {
         Err(AdminError::invalid("a reason is required (for example, `--reason \"kernel upgrade\"`)"))
     } else {
-        tracing::warn!(target: "steerdns::server::desks", "{who} withdrew this nameserver ({why})");
+        tracing::warn!("{who} withdrew this nameserver ({why})");
         let withdrawal = Withdrawal { since: format_rfc3339(unix_now()), who, why };
         context.stats.state.readiness.replace_withdrawal(Some(withdrawal));
         let outcome = "withdrew this nameserver; `/readyz` fails until you run `steerdns announce`";
@@ -44,7 +44,7 @@ pub(super) async fn announce_server(
 ) -> Result<String, AdminError> {
     let outcome = if context.stats.state.readiness.replace_withdrawal(None).is_some() {
         let who = sanitize_line(&request.who);
-        tracing::info!(target: "steerdns::server::desks", "{who} announced this nameserver again");
+        tracing::info!("{who} announced this nameserver again");
         "this nameserver is no longer withdrawn"
     } else {
         "this nameserver was not withdrawn"

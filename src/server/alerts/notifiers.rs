@@ -142,7 +142,6 @@ impl NotifierSet {
                 .increment_shared();
             deliveries::record_dropped(&self.history_writer, &name, &dropped);
             tracing::error!(
-                target: "steerdns::server::post",
                 receiver = %name, summary = %dropped.summary,
                 "dropped a notification because the queue for receiver {name} is full"
             );

@@ -83,7 +83,7 @@ fn watch_files(
                     requests
                         .send_blocking(PublisherRequest::CommitChanged(Arc::clone(&watched.config), commit));
                 }
-                Some(Err(error)) => tracing::warn!(target: "steerdns::server::watching", "{error}"),
+                Some(Err(error)) => tracing::warn!("{error}"),
                 None => {}
             }
             watched.file_versions = on_disk;
@@ -96,7 +96,6 @@ fn watch_files(
             .all(|path| watched.rtt_tables.iter().flatten().any(|table| table == path));
         let path = path.display();
         tracing::info!(
-            target: "steerdns::server::watching",
             %path,
             "`{path}` changed; reloading the configuration"
         );

@@ -31,7 +31,6 @@ pub(crate) fn restore_commits(state_dir: &Path, mirror: &GitMirror) -> StoredCom
         .unwrap_or_else(|| active.filter(|_| is_damaged).and_then(|id| infer_pin_from_mirror(id, mirror)));
     if let Some(pin) = &pin {
         tracing::error!(
-            target: "steerdns::server::pinned",
             commit = %pin.id,
             "{COMMITS_FILE} was missing or corrupt; restored the pin on commit {}",
             short_commit_id(&pin.id)

@@ -233,12 +233,7 @@ impl GitSync {
             // After a restart the active commit may differ from the pinned one, for example if the disk
             // failed while it was being activated.
             if let Err(error) = self.apply_commit(&pin.id, ReloadKind::Rollback, confirmation) {
-                tracing::error!(
-                    target: "steerdns::server::following",
-                    "failed to activate pinned commit {}: {}",
-                    pin.id,
-                    error.message
-                );
+                tracing::error!("failed to activate pinned commit {}: {}", pin.id, error.message);
             }
         }
         let failures = self.status.fetch_failure.as_ref().map_or(0, |fetch_failure| fetch_failure.count);
@@ -293,10 +288,7 @@ impl GitSync {
         match fetched {
             Ok(newest) => {
                 if self.status.fetch_failure.take().is_some() {
-                    tracing::info!(
-                        target: "steerdns::server::following",
-                        "git fetch succeeded after earlier failures"
-                    );
+                    tracing::info!("git fetch succeeded after earlier failures");
                 }
                 let newest: Arc<str> = newest.into();
                 self.status.newest_commit = Some(newest.clone());
@@ -308,10 +300,7 @@ impl GitSync {
                 let message: Arc<str> = error.to_string().into();
                 let previous = self.status.fetch_failure.take();
                 if previous.as_ref().is_none_or(|previous| previous.message != message) {
-                    tracing::warn!(
-                        target: "steerdns::server::following",
-                        "failed to fetch the Git repository: {message}"
-                    );
+                    tracing::warn!("failed to fetch the Git repository: {message}");
                 }
                 self.status.fetch_failure = Some(FetchFailure {
                     since: previous.as_ref().map_or_else(unix_now, |previous| previous.since),
@@ -404,7 +393,6 @@ impl GitSync {
             self.state_writer.write_blocking(CURRENT_LINK, move |_| mirror.set_active_commit(&commit))
         {
             tracing::error!(
-                target: "steerdns::server::following",
                 "failed to record the active commit, so a restart would revert to the previous commit: \
                  {error}"
             );

@@ -100,7 +100,6 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     };
     if let Some(loaded) = load_last_good(config_path, reason) {
         tracing::error!(
-            target: "steerdns::server::first",
             "the configuration on disk was not applied:\n{}",
             diagnostics_to_error(&rejection_errors).0.trim_end()
         );
@@ -115,7 +114,7 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
     if let Some(loaded) = usable {
         // Unsigned responses still work for non-validating resolvers, and some responses are better than
         // none.
-        tracing::error!(target: "steerdns::server::first", "{}", diagnostics_to_error(&rejection_errors).0.trim_end());
+        tracing::error!("{}", diagnostics_to_error(&rejection_errors).0.trim_end());
         return InitialConfig::from_load(TrackedLoad { result: Ok(loaded), ..load_result });
     }
 
@@ -217,21 +216,19 @@ fn reject_emptied_files(config_path: &Path, loaded: LoadedConfig) -> Result<Load
 /// disk are not used.
 fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
     let found = last_good::find_last_good(config_path).unwrap_or_else(|message| {
-        tracing::error!(target: "steerdns::server::first", "{message}");
+        tracing::error!("{message}");
         None
     })?;
     let saved_at = format_rfc3339(found.created_at());
     match found.load() {
         Ok(loaded) => {
             tracing::error!(
-                target: "steerdns::server::first",
                 "{reason}; falling back to the last known good configuration (saved at {saved_at})"
             );
             Some(loaded)
         }
         Err(diagnostics) => {
             tracing::error!(
-                target: "steerdns::server::first",
                 "the last known good configuration (saved at {saved_at}) also failed to load:\n{}",
                 diagnostics_to_error(&diagnostics).0.trim_end()
             );
@@ -265,10 +262,7 @@ fn ensure_git_checkout(config_path: &Path, loader: &ConfigLoadFn) -> Result<(), 
     if mirror.last_active_commit().is_some_and(|id| mirror.check_out(&id, limit).is_ok()) {
         return Ok(()); // The commit's working copy was missing and has been recreated from the mirror.
     }
-    tracing::info!(
-        target: "steerdns::server::first",
-        "no commit is checked out yet; fetching the Git repository"
-    );
+    tracing::info!("no commit is checked out yet; fetching the Git repository");
     let pin = restore_commits(&server_config.state, &mirror).pin;
     let result = fetch_and_activate(&mirror, pin.as_ref(), None, loader, limit);
     result.map_err(|message| StartError(format!("no commit is checked out yet; {message}")))
@@ -286,13 +280,10 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
     }
 
     let active = mirror.active_commit();
-    tracing::error!(
-        target: "steerdns::server::first",
-        "failed to load the configuration from the active commit; trying the newest commit"
-    );
+    tracing::error!("failed to load the configuration from the active commit; trying the newest commit");
     let limit = GitLimits { timeout: INTERACTIVE_GIT_TIMEOUT, cancel: &AtomicBool::new(false) };
     let result = fetch_and_activate(&mirror, None, active.as_deref(), loader, limit);
-    if result.inspect_err(|message| tracing::error!(target: "steerdns::server::first", "{message}")).is_ok() {
+    if result.inspect_err(|message| tracing::error!("{message}")).is_ok() {
         return true;
     }
 
@@ -303,12 +294,11 @@ fn fall_back_to_other_commit(config_path: &Path, loader: &ConfigLoadFn) -> bool 
         let result = activate_commit(&mirror, id, loader, limit);
         match &result {
             Ok(()) => tracing::error!(
-                target: "steerdns::server::first",
                 commit = %id,
                 "fell back to known good commit {}",
                 short_commit_id(id)
             ),
-            Err(message) => tracing::error!(target: "steerdns::server::first", commit = %id, "{message}"),
+            Err(message) => tracing::error!(commit = %id, "{message}"),
         }
         result.is_ok()
     })

@@ -62,10 +62,7 @@ pub(crate) fn spawn_post_load_work(
         release_free_memory();
     };
     if let Err(error) = spawn_background("upkeep", body) {
-        tracing::warn!(
-            target: "steerdns::server::upkeep",
-            "failed to start the thread that caches compiled routing maps: {error}"
-        );
+        tracing::warn!("failed to start the thread that caches compiled routing maps: {error}");
     }
 }
 
@@ -81,13 +78,11 @@ fn run_map_maintenance(
         Ok(()) => {}
         Err(MapCacheError::WriteFailed(error)) => {
             tracing::warn!(
-                target: "steerdns::server::upkeep",
                 "failed to cache the compiled routing maps, so the next start will recompile them: {error}"
             );
         }
         Err(MapCacheError::DatabaseChanged(path)) => {
             tracing::warn!(
-                target: "steerdns::server::upkeep",
                 "the contents of `{}` changed although its size and modification time did not; reloading \
                  the file",
                 path.display()

@@ -136,7 +136,7 @@ impl ConfigReloader {
                 }
                 Err(error) => {
                     let message = format!("reload failed: cannot start the loader thread: {error}");
-                    tracing::error!(target: "steerdns::server::reloading", "{message}");
+                    tracing::error!("{message}");
                     let _ = reload.reply.send(Err(AdminError::internal(message).into()));
                 }
             }
@@ -430,10 +430,10 @@ fn render_lines(diagnostics: &[Diagnostic]) -> Vec<String> {
 /// Logs `results`, and returns them as a line of the reply.
 fn report_changed_checks(results: &ChangedCheckResults) -> String {
     if results.failed == 0 {
-        tracing::info!(target: "steerdns::server::reloading", "after the reload, {results}");
+        tracing::info!("after the reload, {results}");
         return format!("note: {results}");
     }
-    tracing::warn!(target: "steerdns::server::reloading", "after the reload, {results}");
+    tracing::warn!("after the reload, {results}");
     format!("warning: {results}")
 }
 

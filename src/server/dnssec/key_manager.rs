@@ -105,10 +105,7 @@ impl KeyManager {
         let format_error = |(zone, message): (Name, String)| format!("cannot sign {zone}: {message}");
         let (existing_errors, errors): (Vec<_>, Vec<_>) =
             errors.into_iter().partition(|(zone, _)| was_signed(zone));
-        existing_errors
-            .into_iter()
-            .map(format_error)
-            .for_each(|message| tracing::error!(target: "steerdns::server::signing", "{message}"));
+        existing_errors.into_iter().map(format_error).for_each(|message| tracing::error!("{message}"));
         let mut errors: Vec<String> = errors.into_iter().map(format_error).collect();
         errors
             .extend(previous.into_iter().flat_map(|previous| self.parent_ds.check_unsigning(plan, previous)));
@@ -229,7 +226,7 @@ impl KeyManager {
             if let Some(ds) =
                 ksk.map(|keys| format_ds_record(origin, keys.key.public_key(), DsDigest::Sha256))
             {
-                tracing::info!(target: "steerdns::server::signing", zone = %origin, "generated a DNSSEC key for {origin}; once all nameservers have signed the zone for its longest TTL ({max_ttl_secs}s), add this record to the parent zone: {ds}");
+                tracing::info!(zone = %origin, "generated a DNSSEC key for {origin}; once all nameservers have signed the zone for its longest TTL ({max_ttl_secs}s), add this record to the parent zone: {ds}");
             }
         }
         if keys.is_empty() {
@@ -325,11 +322,11 @@ impl KeyManager {
                 true => remove_key(&self.state_dir, origin, key.public_key()),
                 false if *times == before => continue,
                 false if is_kept => {
-                    tracing::warn!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "canceled the removal of key {} of {origin}, because the parent zone has no DS record for a newer key", key.key_tag());
+                    tracing::warn!(zone = %origin, key = key.key_tag(), "canceled the removal of key {} of {origin}, because the parent zone has no DS record for a newer key", key.key_tag());
                     update_key_timing(&self.state_dir, origin, entry, before, ChangeTime::Now)
                 }
                 false => {
-                    tracing::info!(target: "steerdns::server::signing", zone = %origin, key = key.key_tag(), "key {} of {origin} advanced to the next rollover stage", key.key_tag());
+                    tracing::info!(zone = %origin, key = key.key_tag(), "key {} of {origin} advanced to the next rollover stage", key.key_tag());
                     let change_time = if was_watching { ChangeTime::Now } else { ChangeTime::Unknown };
                     update_key_timing(&self.state_dir, origin, entry, before, change_time)
                 }

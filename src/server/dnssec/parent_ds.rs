@@ -80,11 +80,11 @@ impl TrustedZoneState {
 impl ParentDsTracker {
     pub(crate) fn new(state_dir: PathBuf) -> ParentDsTracker {
         let zones = read_parent_ds(&state_dir).unwrap_or_else(|error| {
-            tracing::warn!(target: "steerdns::server::parents", "{error}");
+            tracing::warn!("{error}");
             ParentDsExpiry::new()
         });
         let cached = read_cached_ds(&state_dir).unwrap_or_else(|error| {
-            tracing::warn!(target: "steerdns::server::parents", "{error}");
+            tracing::warn!("{error}");
             BTreeMap::new()
         });
         ParentDsTracker {
@@ -222,7 +222,7 @@ impl ParentDsTracker {
         match lookup_parent_ds(origin, &policy.parent_servers, resolvers, discovery).await {
             Ok(parent) => {
                 if lock_ignore_poison(&self.unresponsive).remove(origin) {
-                    tracing::info!(target: "steerdns::server::parents", zone = %origin, "the parent zone of {origin} is responding again");
+                    tracing::info!(zone = %origin, "the parent zone of {origin} is responding again");
                 }
 
                 let mut responses = lock_ignore_poison(&self.responses);
@@ -246,7 +246,7 @@ impl ParentDsTracker {
             }
             // Log only once, although a waiting rollover keeps querying an unresponsive parent.
             Err(error) if lock_ignore_poison(&self.unresponsive).insert(origin.clone()) => {
-                tracing::warn!(target: "steerdns::server::parents", zone = %origin, "{error}");
+                tracing::warn!(zone = %origin, "{error}");
                 false
             }
             Err(_) => false,
@@ -260,7 +260,10 @@ impl ParentDsTracker {
             && let Err(error) = write_parent_ds(&self.state_dir, &trusted.zones)
                 .and_then(|()| write_cached_ds(&self.state_dir, &trusted.cached))
         {
-            tracing::warn!(target: "steerdns::server::parents", "failed to save the DS record status of signed zones in `{}`: {error}", self.state_dir.display());
+            tracing::warn!(
+                "failed to save the DS record status of signed zones in `{}`: {error}",
+                self.state_dir.display()
+            );
         }
     }
 

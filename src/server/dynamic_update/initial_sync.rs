@@ -35,7 +35,6 @@ pub(crate) async fn monitor_sync(shared: ServerContext, fleet: FleetHandle) {
             was_waiting = is_waiting;
             if !is_waiting && (peers.is_empty() || peers.iter().any(|peer| !peer.is_synced)) {
                 tracing::warn!(
-                    target: "steerdns::server::writing::catching_up",
                     "dynamic records have not been received from some fleet members; serving dynamic zones \
                      from the local copy"
                 );

@@ -180,9 +180,9 @@ impl UpdateService {
                     audit::describe_action(action)
                 );
                 if action == "challenge" {
-                    tracing::error!(target: "steerdns::server::challenging", "{message}");
+                    tracing::error!("{message}");
                 } else {
-                    tracing::error!(target: "steerdns::server::writing", "{message}");
+                    tracing::error!("{message}");
                 }
                 result = Err(REPLICATION_FAILED.into());
             }

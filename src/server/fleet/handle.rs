@@ -59,7 +59,7 @@ impl FleetHandle {
     pub(super) fn set_joined(&self, fleet: Arc<Fleet>) {
         let _ = self.fleet.set(fleet);
         if let Some(message) = self.readiness.update(|lifecycle| lifecycle.join.mark_joined()) {
-            tracing::info!(target: "steerdns::server::fleet::outside", "{message}");
+            tracing::info!("{message}");
         }
     }
 

@@ -20,7 +20,7 @@ use steerdns_io::state;
 impl Fleet {
     pub(super) async fn restore_commands(self: &Arc<Fleet>) {
         let stored = state::read_fleet_commands(&self.shared.state_dir).unwrap_or_else(|message| {
-            tracing::error!(target: "steerdns::server::fleet::heard", "{message}");
+            tracing::error!("{message}");
             Vec::new()
         });
         let stored: Vec<Arc<str>> = stored.into_iter().map(Arc::from).collect();
@@ -66,7 +66,7 @@ impl Fleet {
     async fn handle_command(self: &Arc<Fleet>, ReceivedCommand { signed, wins, conflict }: ReceivedCommand) {
         let command = &signed.envelope.command;
         if let Some(message) = conflict {
-            tracing::warn!(target: "steerdns::server::fleet::heard", "{message}");
+            tracing::warn!("{message}");
             let actor = AuditActor::system("fleet");
             self.shared.audit_log.record_in_background(
                 "contradiction",
@@ -170,7 +170,7 @@ impl Fleet {
                     fleet.persist_state();
                 }
                 Ok(Err(message)) => {
-                    tracing::error!(target: "steerdns::server::fleet::heard", "failed to apply a rollback issued on another nameserver: {message}");
+                    tracing::error!("failed to apply a rollback issued on another nameserver: {message}");
                 }
                 Err(_) => {}
             }

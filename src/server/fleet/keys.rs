@@ -95,7 +95,7 @@ impl Fleet {
         let state = self.shared.state_dir.clone();
         let name = key.name.clone();
         if let Ok(Ok(())) = tokio::task::spawn_blocking(move || key.remove(&state)).await {
-            tracing::info!(target: "steerdns::server::fleet::keys", "deleted DNSSEC key {name}, which the fleet has retired");
+            tracing::info!("deleted DNSSEC key {name}, which the fleet has retired");
         }
     }
 
@@ -119,7 +119,7 @@ impl Fleet {
                     "replaced corrupt DNSSEC key {name} with the copy from {owner}; saved the corrupt \
                      files as {name}.*.unusable"
                 );
-                tracing::error!(target: "steerdns::server::fleet::keys", "{message}");
+                tracing::error!("{message}");
                 return self.shared.stats.state.record_corrupt_file(
                     &format!("{DNSSEC_KEY_PREFIX}{name}"),
                     &message,
@@ -162,11 +162,11 @@ impl Fleet {
                 }
                 match result {
                     Ok(Err(message)) if attempt == 0 => {
-                        tracing::error!(target: "steerdns::server::fleet::keys", "failed to save DNSSEC key {name} received from {owner}: {message}")
+                        tracing::error!("failed to save DNSSEC key {name} received from {owner}: {message}")
                     }
                     Ok(Err(_)) => {}
                     Ok(Ok(true)) => {
-                        return tracing::info!(target: "steerdns::server::fleet::keys", "received DNSSEC key {name} from {owner}");
+                        return tracing::info!("received DNSSEC key {name} from {owner}");
                     }
                     Ok(Ok(false)) | Err(_) => return,
                 }

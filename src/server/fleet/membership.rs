@@ -46,7 +46,6 @@ impl Fleet {
             if readiness.update(|lifecycle| std::mem::take(&mut lifecycle.is_revoked)) {
                 readiness.update(|lifecycle| lifecycle.join.mark_joined());
                 tracing::info!(
-                    target: "steerdns::server::fleet",
                     "this nameserver is a fleet member again, because the machine that removed it had left the fleet"
                 );
             }

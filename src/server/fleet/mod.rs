@@ -185,7 +185,7 @@ fn build_fleet(
 
     let saved_state = state::read_fleet_state(&shared.state_dir).unwrap_or_default();
     let stored_sync = state::read_fleet_sync(&shared.state_dir).unwrap_or_else(|message| {
-        tracing::error!(target: "steerdns::server::fleet", "{message}");
+        tracing::error!("{message}");
         Default::default()
     });
     let replication = records::ReplicationState::default();
@@ -391,7 +391,6 @@ impl Fleet {
                 self.gossip.restart_ahead(self.signer.clone(), first_stamp, clock);
                 let Some(lag) = lag else { return };
                 tracing::warn!(
-                    target: "steerdns::server::fleet",
                     "advanced this nameserver's logical clock by {}s because the fleet was ignoring its messages as \
                      outdated; check whether the system clock is behind or was ahead before the last restart, or \
                      whether two nameservers are named `{}`",
@@ -455,7 +454,7 @@ impl Fleet {
             Ok(false) => return,
             Err(reason) => return readiness.raise_fault(FleetFault::UnusableCertificate, &reason),
         }
-        tracing::info!(target: "steerdns::server::fleet", "renewed this nameserver's fleet certificate");
+        tracing::info!("renewed this nameserver's fleet certificate");
         self.save_and_publish_certificate();
     }
 

@@ -119,7 +119,7 @@ impl SuspendedServer {
         drop(successor.process.take());
         announce(successor.pid);
         let _ = successor.channel.send(&HandoverMessage::Commit);
-        tracing::info!(target: "steerdns::server::handover", "handed over to process {}", successor.pid());
+        tracing::info!("handed over to process {}", successor.pid());
         self.stop();
     }
 
@@ -182,7 +182,6 @@ impl SuccessorProcess {
         let (process, channel) = SpawnedProcess::spawn(program)
             .map_err(|error| format!("cannot run `{}`: {error}", program.display()))?;
         tracing::info!(
-            target: "steerdns::server::handover",
             "started `{}` as process {} to replace this process",
             program.display(),
             process.pid()

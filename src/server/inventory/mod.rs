@@ -130,11 +130,11 @@ async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, setting
         let source = &settings.discovery.source;
         match outcome.problem() {
             Some(problem) => {
-                tracing::warn!(target: "steerdns::server::inventory", %cluster, %source, "{problem}");
+                tracing::warn!(%cluster, %source, "{problem}");
             }
             None => {
                 let message = format!("the inventory of cluster {cluster} is usable again");
-                tracing::info!(target: "steerdns::server::inventory", %cluster, %source, "{message}");
+                tracing::info!(%cluster, %source, "{message}");
             }
         }
     }

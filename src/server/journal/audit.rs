@@ -232,9 +232,9 @@ fn log_change(
     message: &str,
 ) {
     if action == "challenge" {
-        tracing::info!(target: "steerdns::server::challenging", done, who, from, "{message}");
+        tracing::info!(done, who, from, "{message}");
     } else {
-        tracing::info!(target: "steerdns::server::writing", done, who, from, "{message}");
+        tracing::info!(done, who, from, "{message}");
     }
 }
 

@@ -76,11 +76,10 @@ impl JournalStore {
         if let Some(message) = &damage {
             let (Ok(preserved) | Err(preserved)) =
                 state::preserve_corrupt_file(&directory.join(JOURNAL_FILE));
-            tracing::error!(target: "steerdns::server::writing::store", "{message}; {preserved}");
+            tracing::error!("{message}; {preserved}");
             report_loss(stats, "corrupt");
         } else if is_missing {
             tracing::error!(
-                target: "steerdns::server::writing::store",
                 "{} is missing; if no other nameserver in the fleet has the dynamic records, restore the \
                  file from a backup",
                 directory.join(JOURNAL_FILE).display()
@@ -89,10 +88,14 @@ impl JournalStore {
         } else if is_legacy {
             match state::back_up_legacy_journal(directory) {
                 Ok(name) => {
-                    tracing::info!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; saved the old file as `{name}`")
+                    tracing::info!(
+                        "migrating `{JOURNAL_FILE}` to a new format; saved the old file as `{name}`"
+                    )
                 }
                 Err(error) => {
-                    tracing::warn!(target: "steerdns::server::writing::store", "migrating `{JOURNAL_FILE}` to a new format; failed to back up the old file: {error}")
+                    tracing::warn!(
+                        "migrating `{JOURNAL_FILE}` to a new format; failed to back up the old file: {error}"
+                    )
                 }
             }
         }
@@ -176,7 +179,7 @@ impl JournalStore {
 
         match &result {
             Ok(()) if self.stats.state.write_errors.record_success(JOURNAL_FILE, Instant::now()) => {
-                tracing::info!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` is writable again")
+                tracing::info!("`{JOURNAL_FILE}` is writable again")
             }
             Err(error)
                 if self.stats.state.write_errors.record_failure(
@@ -186,7 +189,6 @@ impl JournalStore {
                 ) =>
             {
                 tracing::error!(
-                    target: "steerdns::server::writing::store",
                     "failed to write `{JOURNAL_FILE}`: {error}; this nameserver rejects updates until writes succeed"
                 );
             }
@@ -216,13 +218,13 @@ impl JournalStore {
 
         let is_missing = |directory: &Path| Ok(!directory.join(JOURNAL_FILE).exists());
         if self.head_limit.is_some() && self.access_disk(0, is_missing).unwrap_or(false) {
-            tracing::warn!(target: "steerdns::server::writing::store", "`{JOURNAL_FILE}` was deleted while the server was running; recreating it");
+            tracing::warn!("`{JOURNAL_FILE}` was deleted while the server was running; recreating it");
             self.rewrite_at = Some(Instant::now());
             self.persist(&[]);
         } else if self.entries_until_compaction == 0
             && let Err(error) = self.rewrite_file(&[])
         {
-            tracing::warn!(target: "steerdns::server::writing::store", "failed to compact `{JOURNAL_FILE}`: {error}; the file will keep growing");
+            tracing::warn!("failed to compact `{JOURNAL_FILE}`: {error}; the file will keep growing");
             self.entries_until_compaction = COMPACTION_SLACK;
         }
     }
@@ -331,9 +333,7 @@ fn import_legacy_challenges(directory: &Path, journal: &mut RecordJournal) -> bo
     let stored = state::read_legacy_challenges(directory, SystemTime::now());
     let authorship =
         Arc::new(ChangeAuthor { at_ms: now_ms, who: "an earlier release".into(), ..ChangeAuthor::default() });
-    let stored = stored
-        .inspect_err(|error| tracing::warn!(target: "steerdns::server::writing::store", "{error}"))
-        .unwrap_or_default();
+    let stored = stored.inspect_err(|error| tracing::warn!("{error}")).unwrap_or_default();
     let write = |LegacyChallenge { owner, rdata, remaining }| {
         let lease =
             ChallengeLease { until_ms: now_ms.saturating_add(duration_to_millis(remaining)), client: None };

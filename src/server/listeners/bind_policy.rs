@@ -55,7 +55,7 @@ pub(super) fn bind_dns_addresses(
         return Err(StartError(message.to_string()));
     }
     for message in &errors {
-        tracing::error!(target: "steerdns::server::listening", "skipped a `listen` address: {message}");
+        tracing::error!("skipped a `listen` address: {message}");
     }
     Ok((bound, errors))
 }
@@ -64,7 +64,6 @@ pub(super) fn bind_dns_addresses(
 pub(crate) fn log_missing_addresses(addresses: &[SocketAddr]) {
     for address in addresses.iter().filter(|address| !is_address_assigned(**address)) {
         tracing::warn!(
-            target: "steerdns::server::listening",
             "`{address}` is not assigned to this machine yet; its listener will work once the address is \
              assigned"
         );

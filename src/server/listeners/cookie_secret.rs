@@ -19,10 +19,7 @@ impl LocalCookieSecret {
         }
         let mut secret = [0; COOKIE_SECRET_LEN];
         if let Err(error) = getrandom::fill(&mut secret) {
-            tracing::error!(
-                target: "steerdns::server::cookies",
-                "DNS cookies are disabled because no random secret could be generated: {error}"
-            );
+            tracing::error!("DNS cookies are disabled because no random secret could be generated: {error}");
             return LocalCookieSecret(None);
         }
         // A failed write is retried until it succeeds.

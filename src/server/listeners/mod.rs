@@ -177,10 +177,7 @@ impl BoundListeners {
                 threads.push(xdp.spawn_threads(&addresses, max_len, handler_context, stats, taps)?)
             }
             Some(Err(reason)) => {
-                tracing::warn!(
-                    target: "steerdns::server::listening",
-                    "serving UDP with sockets instead of XDP: {reason}"
-                );
+                tracing::warn!("serving UDP with sockets instead of XDP: {reason}");
                 stats.metrics.udp.set_xdp_failed(reason);
             }
             None => {}
@@ -236,9 +233,6 @@ pub(crate) fn format_bind_error(address: SocketAddr, error: &std::io::Error) -> 
 
 pub(crate) fn log_thread_error(result: std::io::Result<()>) {
     if let Err(error) = result {
-        tracing::error!(
-            target: "steerdns::server::listening",
-            "a DNS listener thread exited with an error: {error}"
-        );
+        tracing::error!("a DNS listener thread exited with an error: {error}");
     }
 }

@@ -29,9 +29,6 @@ pub(super) fn spawn_surplus_timer(
             rounds += usize::from(sockets.is_retiring_surplus());
         }
         surplus_stop.store(true, Ordering::Relaxed);
-        tracing::info!(
-            target: "steerdns::server::listening",
-            "closing the inherited UDP sockets that exceed the number of threads"
-        );
+        tracing::info!("closing the inherited UDP sockets that exceed the number of threads");
     })
 }

@@ -56,7 +56,6 @@ impl EncryptedListeners {
         let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
         if let Some(Err(message)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
             tracing::error!(
-                target: "steerdns::server::encrypted",
                 "failed to load the `[https]` certificate; TLS handshakes will fail until it is fixed: \
                  {message}"
             );
@@ -66,10 +65,7 @@ impl EncryptedListeners {
         let mut bind = |address: &SocketAddr, udp, tcp| {
             let bound = sockets.bind(*address, udp, tcp).map_err(|error| {
                 let message = format_bind_error(*address, &error);
-                tracing::error!(
-                    target: "steerdns::server::encrypted",
-                    "skipped an `[https]` listener: {message}"
-                );
+                tracing::error!("skipped an `[https]` listener: {message}");
                 bind_errors.push(message.into());
             });
             bound.ok()
@@ -237,7 +233,7 @@ fn per_thread_limits(limits: ConnectionLimits, threads: usize) -> ConnectionLimi
 fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
     if !bound.is_empty() {
         let addresses: Vec<String> = bound.iter().map(|(address, _)| address.to_string()).collect();
-        tracing::info!(target: "steerdns::server::encrypted", "{protocol} on {}", addresses.join(", "));
+        tracing::info!("{protocol} on {}", addresses.join(", "));
     }
 }
 
@@ -262,15 +258,11 @@ async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
                 last_error.clear();
                 let days = identity.remaining_validity().as_secs() / 86_400;
                 let validity = format_count(days as usize, "day");
-                tracing::info!(
-                    target: "steerdns::server::encrypted",
-                    "loaded a new TLS certificate, valid for {validity}"
-                );
+                tracing::info!("loaded a new TLS certificate, valid for {validity}");
             }
             Err(message) if message == last_error => {}
             Err(message) => {
                 tracing::error!(
-                    target: "steerdns::server::encrypted",
                     "failed to reload the TLS certificate (keeping the current certificate): {message}"
                 );
                 last_error = message;

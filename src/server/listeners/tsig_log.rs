@@ -19,7 +19,7 @@ pub(crate) async fn log_auth_failures(failures: Arc<AuthFailureTracker>) {
         for _ in 0..POLLS_PER_PERIOD {
             tokio::time::sleep(POLL_INTERVAL).await;
             for failure in failures.take_samples() {
-                tracing::warn!(target: "steerdns::server::writing", from = %failure.client, "{failure}");
+                tracing::warn!(from = %failure.client, "{failure}");
                 reported += 1;
             }
         }
@@ -27,7 +27,6 @@ pub(crate) async fn log_auth_failures(failures: Arc<AuthFailureTracker>) {
         let omitted = failures.total().saturating_sub(reported);
         if omitted > 0 {
             tracing::warn!(
-                target: "steerdns::server::writing",
                 "TSIG failures omitted from the log in the last minute: {omitted} (see \
                  `steerdns_tsig_failures_total`)"
             );

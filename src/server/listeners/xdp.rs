@@ -98,7 +98,7 @@ impl XdpEngine {
             if filter.native_mode_error.is_none() { "native" } else { "generic" },
             if filter.is_zero_copy { "zero-copy" } else { "no zero-copy" },
         );
-        tracing::info!(target: "steerdns::server::xdp", "serving UDP with XDP {description}");
+        tracing::info!("serving UDP with XDP {description}");
         stats.metrics.udp.set_xdp_active(description);
         report_restrictions(filter.list_restrictions(), &stats.metrics.udp);
         let stop = Arc::clone(&handler_context.stop);
@@ -110,7 +110,7 @@ impl XdpEngine {
 /// Shows in `status` why some traffic uses regular sockets or a slower mode, and logs the new reasons.
 fn report_restrictions(restrictions: Vec<String>, stats: &UdpStats) {
     for restriction in stats.set_xdp_restrictions(restrictions) {
-        tracing::warn!(target: "steerdns::server::xdp", "{restriction}");
+        tracing::warn!("{restriction}");
     }
 }
 
@@ -183,7 +183,7 @@ fn monitor_interface(
     if let Some(reason) = failure {
         // The capabilities needed to reattach have been dropped.
         let reason = format!("{}; restart the server to re-enable XDP", reason.describe(&interface));
-        tracing::warn!(target: "steerdns::server::xdp", "serving UDP with sockets instead of XDP: {reason}");
+        tracing::warn!("serving UDP with sockets instead of XDP: {reason}");
         stats.set_xdp_failed(reason);
     }
 }
@@ -226,7 +226,6 @@ pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
     let can_open = |kind| Socket::new(Domain::IPV4, kind, Some(Protocol::ICMPV4)).is_ok();
     let dropped = if has_icmp_checks && !can_open(Type::DGRAM) && can_open(Type::RAW) {
         tracing::info!(
-            target: "steerdns::server::xdp",
             "retaining CAP_NET_RAW for `icmp` health checks because `net.ipv4.ping_group_range` does not \
              include the server's group"
         );
@@ -235,9 +234,6 @@ pub(crate) fn drop_capabilities(config: &ServerConfig, plan: &Plan) {
         capabilities::drop_in_all_threads::<{ XDP_ONLY | NET_RAW }>()
     };
     if let Err(error) = dropped {
-        tracing::warn!(
-            target: "steerdns::server::xdp",
-            "failed to drop the capabilities granted for XDP: {error}"
-        );
+        tracing::warn!("failed to drop the capabilities granted for XDP: {error}");
     }
 }

@@ -45,13 +45,12 @@ pub(crate) fn persist_failbacks(state_writer: &StateWriter, publisher: &Publishe
 pub(crate) fn log_client_limit(ClientLimitEvent { cluster, share }: &ClientLimitEvent) {
     match share {
         Some(share) => tracing::warn!(
-            target: "steerdns::server::failback",
             %cluster,
             "cluster {cluster} failed or slowed down after taking on clients, and was limited to {:.0}% of them",
             100.0 * share
         ),
         None => tracing::info!(
-            target: "steerdns::server::failback", %cluster, "the client limit of cluster {cluster} was lifted"
+            %cluster, "the client limit of cluster {cluster} was lifted"
         ),
     }
 }

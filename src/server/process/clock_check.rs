@@ -24,7 +24,6 @@ pub(crate) fn check_clock_at_startup(state_dir: &Path, stats: &ServerStats) {
     if !behind.is_zero() {
         let lag = format_count((behind.as_secs() / 3600) as usize, "hour");
         tracing::error!(
-            target: "steerdns::server::dating",
             "the system clock is {lag} behind the newest file in `{}`; check the clock",
             state_dir.display()
         );

@@ -92,7 +92,6 @@ pub(crate) fn raise_open_file_limit(config: &ServerConfig) -> FileBudget {
         Ok(limit) if limit < wanted => {
             let FileBudget { probes, tcp_connections, tls_connections } = budget;
             tracing::warn!(
-                target: "steerdns::server::process",
                 limit,
                 wanted,
                 probes,
@@ -104,10 +103,7 @@ pub(crate) fn raise_open_file_limit(config: &ServerConfig) -> FileBudget {
             );
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(
-            target: "steerdns::server::process",
-            "failed to read or raise the open file limit: {error}"
-        ),
+        Err(error) => tracing::warn!("failed to read or raise the open file limit: {error}"),
     }
     budget
 }

@@ -34,7 +34,6 @@ pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) 
         let problems = find_unshared_state(&snapshot_cell.load());
         for problem in problems.iter().filter(|problem| !reported.contains(*problem)) {
             tracing::warn!(
-                target: "steerdns::server::process",
                 "running on Kubernetes without `[fleet]`, so {problem}; if you run more than one pod or have \
                  no persistent volume, use the StatefulSet manifests"
             );

@@ -32,7 +32,6 @@ pub(crate) fn drop_privileges(
         let first = first.display();
         let count = unreadable.len();
         tracing::warn!(
-            target: "steerdns::server::user",
             "user `{user}` cannot read {count} of the configuration files, including `{first}`, so reloads \
              will fail"
         );
@@ -44,13 +43,12 @@ pub(crate) fn drop_privileges(
 pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
     if is_root() && has_broad_capabilities() {
         tracing::warn!(
-            target: "steerdns::server::user",
             "running as root, so git and `exec` health checks also run as root; set `user` to an \
              unprivileged account"
         );
     }
     for Diagnostic { message, hint, .. } in lint_secret_permissions(config) {
-        tracing::warn!(target: "steerdns::server::user", "{message} ({})", hint.unwrap_or_default());
+        tracing::warn!("{message} ({})", hint.unwrap_or_default());
     }
 }
 
@@ -93,11 +91,7 @@ fn switch_user(configured: &SpannedValue<server::RunAsUser>, state_dir: &Path) -
 
     if let Err(error) = create_and_chown(state_dir, found.uid, gid) {
         // A failing disk may be read-only, and the server must still answer queries.
-        tracing::error!(
-            target: "steerdns::server::user",
-            "failed to change the owner of `{}` to `{user}`: {error}",
-            state_dir.display()
-        );
+        tracing::error!("failed to change the owner of `{}` to `{user}`: {error}", state_dir.display());
     }
 
     let name = std::ffi::CString::new(user.as_str()).map_err(|error| to_error(error.to_string()))?;

@@ -45,7 +45,7 @@ pub(crate) fn spawn_background(name: &str, body: impl FnOnce() + Send + 'static)
 /// trigger at will. UDP responses take precedence. A failure is only logged.
 pub(crate) fn lower_thread_priority() {
     if let Err(error) = rustix::process::nice(NICE_BACKGROUND) {
-        tracing::debug!(target: "steerdns::server::threads", "failed to lower a thread's priority: {error}");
+        tracing::debug!("failed to lower a thread's priority: {error}");
     }
 }
 
@@ -76,10 +76,7 @@ pub(crate) async fn restart_on_panic<Task>(
     Task: Future<Output = ()> + Send + 'static,
 {
     while tokio::spawn(make_task()).await.is_err() {
-        tracing::error!(
-            target: "steerdns::server::alerting",
-            "the {name} task crashed and will be restarted; this is a bug"
-        );
+        tracing::error!("the {name} task crashed and will be restarted; this is a bug");
         tokio::select! {
             () = tokio::time::sleep(RESTART_DELAY) => {}
             _ = shutdown.wait_for(|shutdown| *shutdown) => return,

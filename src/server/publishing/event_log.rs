@@ -106,7 +106,6 @@ impl LocalFailureLogger {
         }) {
             let count = std::mem::take(suppressed);
             tracing::warn!(
-                target: "steerdns::server::telling",
                 cluster = %key.cluster, node = %key.node, address = %address, check = %key.check, count,
                 "cannot run probes on this host, so health status is not being updated: {message}"
             );

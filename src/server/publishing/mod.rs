@@ -111,7 +111,7 @@ impl PublishingTask {
             tokio::select! {
                 is_alive = self.prober.recv_reports(&mut reports) => {
                     if !is_alive {
-                        tracing::error!(target: "steerdns::server::publishing", "the prober stopped unexpectedly and will be restarted; this is a bug");
+                        tracing::error!("the prober stopped unexpectedly and will be restarted; this is a bug");
                         self.prober.restart(self.publisher.build_probe_list());
                         tick.tick().await;
                     }
@@ -229,7 +229,7 @@ impl PublishingTask {
                 ClockStep::Back(amount) => ("backward", amount),
                 ClockStep::Ahead(amount) => ("forward", amount),
             };
-            tracing::warn!(target: "steerdns::server::publishing", "the system clock jumped {direction} by {}", format_duration(amount));
+            tracing::warn!("the system clock jumped {direction} by {}", format_duration(amount));
             self.context.stats.state.clock_monitor().mark_clock_set();
             self.publisher.handle_event(PublisherEvent::ClockStepped(step), Instant::now());
             deferred.clock_stepped = true;

@@ -89,7 +89,6 @@ fn bind_remaining_sockets(
     }
     for address in sockets.close_unused() {
         tracing::info!(
-            target: "steerdns::server::start",
             "closed the inherited sockets on `{address}` because no configured listener uses them"
         );
     }

@@ -148,7 +148,6 @@ impl EarlyServer {
         let dns_threads = DnsThreads::start(listeners, &config, &snapshot_cell, &stats).ok()?;
         let addresses: Vec<String> = dns_threads.addresses.iter().map(ToString::to_string).collect();
         tracing::info!(
-            target: "steerdns::server::front",
             "serving static names on {} while the rest of the configuration loads",
             addresses.join(", ")
         );

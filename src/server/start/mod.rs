@@ -72,22 +72,17 @@ fn log_load_diagnostics(loaded: &LoadedConfig) -> bool {
         loaded.diagnostics.iter().cloned().partition(|diagnostic| diagnostic.severity == Severity::Note);
     if !warnings.is_empty() {
         tracing::warn!(
-            target: "steerdns::server::start",
             "{}",
             render::render_diagnostics(&warnings, render::DiagnosticFormat::Short).trim_end()
         );
     }
     if !notes.is_empty() {
-        tracing::info!(target: "steerdns::server::start", "{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
+        tracing::info!("{}", render::render_diagnostics(&notes, render::DiagnosticFormat::Short).trim_end());
     }
     let failed = &loaded.expectations.failures;
     if !failed.is_empty() {
         let failed = render::render_diagnostics(failed, render::DiagnosticFormat::Short);
-        tracing::error!(
-            target: "steerdns::server::start",
-            "serving a configuration that fails its expectations:\n{}",
-            failed.trim_end()
-        );
+        tracing::error!("serving a configuration that fails its expectations:\n{}", failed.trim_end());
     }
     loaded.expectations.failures.is_empty()
 }

@@ -158,7 +158,7 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
     for CorruptStateFile { file, reason, impact: lost } in
         state::quarantine_corrupt_files(state_dir, SystemTime::now())
     {
-        tracing::error!(target: "steerdns::server::start", "{reason}");
+        tracing::error!("{reason}");
         if let Some(message) = lost {
             stats.state.record_corrupt_file(file, &message, unix_now());
         }
@@ -169,7 +169,6 @@ fn open_state_dir(state_dir: &Path, stats: &Arc<ServerStats>) -> (Arc<StateWrite
         StateWriter::start_with_timeout(state_dir, stats, std::time::Duration::MAX, |body| {
             if let Err(error) = spawn_background("last good", body) {
                 tracing::error!(
-                    target: "steerdns::server::start",
                     "failed to start the thread that saves the last known good configuration: {error}"
                 );
             }
@@ -189,11 +188,11 @@ fn apply_stored_state(
     let key_manager = KeyManager::new(&loaded.server);
     key_manager.update_clock_skew(stats);
     if let Err(errors) = key_manager.attach_signers(&mut loaded.plan, None) {
-        errors.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
+        errors.iter().for_each(|message| tracing::error!("{message}"));
     }
     let serial_store = Arc::new(SerialStore::load(&loaded.server.state, Arc::clone(state_writer)));
     for warning in build_zone_versions(loaded, None, &serial_store) {
-        tracing::warn!(target: "steerdns::server::start", "{warning}");
+        tracing::warn!("{warning}");
     }
     let cookie_secret = LocalCookieSecret::load_or_generate(&loaded.server, state_writer);
     cookie_secret.apply_to(loaded);
@@ -218,7 +217,7 @@ fn init_removal_guard(
     };
     let removed = removal_guard.update_baseline(check, confirmation, &loaded.server, unix_now());
     if let Some(removals) = &removed {
-        tracing::warn!(target: "steerdns::server::start", "{}", removals.format_warning());
+        tracing::warn!("{}", removals.format_warning());
     }
     let alert_inputs = AlertInputs { applied_removals: removed, ..AlertInputs::from_config(loaded) };
     let alert_inputs = match pending_removals {
@@ -240,11 +239,11 @@ fn restore_publisher(
     stats: &ServerStats,
 ) -> (Publisher, WallClock) {
     let stored = state::read_verdicts(&config.state, SystemTime::now()).unwrap_or_else(|error| {
-        tracing::warn!(target: "steerdns::server::start", "{error}");
+        tracing::warn!("{error}");
         Vec::new()
     });
     let memberships = state::read_memberships(&config.state).unwrap_or_else(|error| {
-        tracing::warn!(target: "steerdns::server::start", "{error}");
+        tracing::warn!("{error}");
         Memberships::new()
     });
     let previous_plan = last_good::load_replaced_plan(config);
@@ -257,7 +256,7 @@ fn restore_publisher(
 
     let wall_clock = WallClock::new(Instant::now(), unix_now());
     let (overrides, lost) = state::read_overrides(&config.state, SystemTime::now(), now);
-    lost.iter().for_each(|message| tracing::error!(target: "steerdns::server::start", "{message}"));
+    lost.iter().for_each(|message| tracing::error!("{message}"));
     if !lost.is_empty() {
         report_lost_overrides(stats, &config.state, &overrides, config.fleet.is_some());
     }
@@ -266,7 +265,7 @@ fn restore_publisher(
 
     match state::read_failbacks(&config.state, SystemTime::now()) {
         Ok(stored) => publisher.restore_failbacks(stored, now),
-        Err(error) => tracing::error!(target: "steerdns::server::start", "{error}"),
+        Err(error) => tracing::error!("{error}"),
     }
 
     let steps = journal

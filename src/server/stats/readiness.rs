@@ -19,12 +19,11 @@ impl ReadinessState {
     /// Loads the operator's request to fail `/readyz` that an earlier run saved in `state_dir`, if any.
     pub(crate) fn restore(&self, state_dir: &Path) {
         let withdrawal = state::read_withdrawal(state_dir).unwrap_or_else(|error| {
-            tracing::error!(target: "steerdns::server::start", "{error}");
+            tracing::error!("{error}");
             None
         });
         if let Some(Withdrawal { since, who, why }) = &withdrawal {
             tracing::warn!(
-                target: "steerdns::server::start",
                 "this nameserver was withdrawn by {who} at {since} ({why}); `/readyz` fails until you run \
                  `steerdns announce`"
             );
@@ -61,22 +60,22 @@ impl ReadinessState {
             return;
         }
         match stage.cause() {
-            Some(cause) => tracing::info!(target: "steerdns::server::fleet", "not ready: {cause}"),
+            Some(cause) => tracing::info!("not ready: {cause}"),
             None => {
-                tracing::info!(target: "steerdns::server::fleet", "finished the first sync with the fleet")
+                tracing::info!("finished the first sync with the fleet")
             }
         }
     }
 
     pub(crate) fn raise_fault(&self, fault: FleetFault, reason: &str) {
         if let Some(message) = self.update(|lifecycle| lifecycle.join.raise(fault, reason, unix_now())) {
-            tracing::error!(target: "steerdns::server::fleet::outside", "{message}");
+            tracing::error!("{message}");
         }
     }
 
     pub(crate) fn clear_fault(&self, fault: FleetFault) {
         if let Some(message) = self.update(|lifecycle| lifecycle.join.clear(fault)) {
-            tracing::info!(target: "steerdns::server::fleet::outside", "{message}");
+            tracing::info!("{message}");
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn restore_quality(state_dir: &Path, plan: &Plan, now: Instant) -> Sh
     let mut quality = QualityMonitor::new(now);
     match path_baselines::read_path_baselines(state_dir, SystemTime::now()) {
         Ok(stored) => quality.restore_baselines(&stored, plan.targets.iter().map(|target| &target.spec), now),
-        Err(error) => tracing::warn!(target: "steerdns::server::balancing", "{error}"),
+        Err(error) => tracing::warn!("{error}"),
     }
     Arc::new(Mutex::new(quality))
 }
@@ -57,7 +57,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     let stored_loads = demand::read_demand(&state_dir, SystemTime::now()).unwrap_or_else(|error| {
-        tracing::warn!(target: "steerdns::server::balancing", "{error}");
+        tracing::warn!("{error}");
         Vec::new()
     });
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
@@ -119,10 +119,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         });
 
         let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
-            tracing::error!(
-                target: "steerdns::server::balancing",
-                "the load balancer failed unexpectedly and was reset; this is a bug"
-            );
+            tracing::error!("the load balancer failed unexpectedly and was reset; this is a bug");
             reranker = Reranker::default();
             // Clear the active rerankings, because nothing else would undo them.
             if !requests.send_event(PublisherEvent::Reranked(plan, Arc::default())).await {

@@ -66,7 +66,7 @@ impl SerialStore {
     /// Starts empty if the previous run's serials cannot be read.
     pub(crate) fn load(state_dir: &Path, state_writer: Arc<StateWriter>) -> SerialStore {
         let checkpoints = state::read_serials(state_dir).unwrap_or_else(|error| {
-            tracing::warn!(target: "steerdns::server::exporting", "{error}");
+            tracing::warn!("{error}");
             HashMap::new()
         });
         SerialStore { state_writer, checkpoints: Mutex::new(checkpoints) }
@@ -156,7 +156,7 @@ pub(crate) fn build_zone_versions(
             "zone `{zone}` changed, but its serial {serial} is not higher than {detail}; \
              increase the serial so that secondaries pick up the change"
         );
-        tracing::warn!(target: "steerdns::server::exporting", %zone, serial, "{warning}");
+        tracing::warn!(%zone, serial, "{warning}");
         warnings.push(warning);
     }
 
@@ -225,7 +225,7 @@ pub(crate) async fn run_zone_export(
                 }
             }
             Err(error) => {
-                tracing::error!(target: "steerdns::server::exporting", "failed to prepare updated zones for transfer to secondaries: {error}")
+                tracing::error!("failed to prepare updated zones for transfer to secondaries: {error}")
             }
         }
         tokio::time::sleep(MIN_VERSION_INTERVAL).await;
@@ -422,7 +422,9 @@ pub(crate) async fn send_notify(
     for source in sources {
         let mut id = [0; 2];
         if getrandom::fill(&mut id).is_err() {
-            tracing::error!(target: "steerdns::server::exporting", "cannot send NOTIFY for {zone} serial {serial} to {to}: the random number generator failed");
+            tracing::error!(
+                "cannot send NOTIFY for {zone} serial {serial} to {to}: the random number generator failed"
+            );
             return false;
         }
 
@@ -439,17 +441,17 @@ pub(crate) async fn send_notify(
         let from = source.map(|source| format!(" (source address {source})")).unwrap_or_default();
         match response.await {
             Ok(Some(0)) => {
-                tracing::info!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} acknowledged NOTIFY for {zone} serial {serial}");
+                tracing::info!(%zone, serial, secondary = %to, "{to} acknowledged NOTIFY for {zone} serial {serial}");
                 return true;
             }
             Ok(Some(rcode)) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, rcode, "{to} rejected the NOTIFY for {zone}{from} with rcode {rcode}");
+                tracing::warn!(%zone, serial, secondary = %to, rcode, "{to} rejected the NOTIFY for {zone}{from} with rcode {rcode}");
             }
             Ok(None) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "{to} did not respond to the NOTIFY for {zone} serial {serial}{from}")
+                tracing::warn!(%zone, serial, secondary = %to, "{to} did not respond to the NOTIFY for {zone} serial {serial}{from}")
             }
             Err(error) => {
-                tracing::warn!(target: "steerdns::server::exporting", %zone, serial, secondary = %to, "failed to send NOTIFY for {zone} to {to}{from}: {error}")
+                tracing::warn!(%zone, serial, secondary = %to, "failed to send NOTIFY for {zone} to {to}{from}: {error}")
             }
         }
     }

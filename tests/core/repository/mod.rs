@@ -4,6 +4,5 @@ mod cli_reference;
 mod documentation;
 mod fuzz_seeds;
 mod layering;
-mod log_targets;
 mod recipes;
 mod versions;

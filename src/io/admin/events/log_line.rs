@@ -1,4 +1,4 @@
-//! Writes the log line of an event. Its target and fields are a released interface.
+//! Writes the log line of an event. Its fields are a released interface.
 
 use steerdns_core::authority::publisher::changes::MembershipEvent;
 use steerdns_core::authority::rerank::shedding::SheddingEvent;
@@ -15,94 +15,94 @@ pub(super) fn log_event(payload: &EventPayload) {
         EventPayload::Verdict { target, to, cause, starting, .. } => {
             let EventTarget { cluster, node, address, check } = target;
             if to == Verdict::Down.as_str() && !starting {
-                tracing::warn!(target: "steerdns::server::telling", %cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
+                tracing::warn!(%cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
             } else {
-                tracing::info!(target: "steerdns::server::telling", %cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
+                tracing::info!(%cluster, %node, %address, %check, verdict = %to, %cause, "{message}");
             }
         }
         EventPayload::Certificate { target, days_left: days, expires_within } => {
             let EventTarget { cluster, node, address, check } = target;
             if expires_within.is_some() {
-                tracing::warn!(target: "steerdns::server::telling", %cluster, %node, %address, %check, days, "{message}");
+                tracing::warn!(%cluster, %node, %address, %check, days, "{message}");
             } else {
-                tracing::info!(target: "steerdns::server::telling", %cluster, %node, %address, %check, days, "{message}");
+                tracing::info!(%cluster, %node, %address, %check, days, "{message}");
             }
         }
         EventPayload::Service { service, family, others, down: true, .. } => {
-            tracing::error!(target: "steerdns::server::telling", %service, family, others, "{message}");
+            tracing::error!(%service, family, others, "{message}");
         }
         EventPayload::Service { service, family, others, .. } => {
-            tracing::info!(target: "steerdns::server::telling", %service, family, others, "{message}");
+            tracing::info!(%service, family, others, "{message}");
         }
         EventPayload::Isolation { is_suspected: true, family, failed_targets, failing_canaries, .. } => {
             let fallen = failed_targets.count;
             let targets = failed_targets.total;
             let canaries = failing_canaries.count;
             let of = failing_canaries.total;
-            tracing::error!(target: "steerdns::server::telling", family, fallen, targets, canaries, of, "{message}");
+            tracing::error!(family, fallen, targets, canaries, of, "{message}");
         }
         EventPayload::Isolation { family, .. } => {
-            tracing::warn!(target: "steerdns::server::telling", family, "{message}");
+            tracing::warn!(family, "{message}");
         }
         EventPayload::Override { target: nodes, verdict, who, why, .. } => {
-            tracing::warn!(target: "steerdns::server::overrides", %nodes, %verdict, %who, %why, "{message}");
+            tracing::warn!(%nodes, %verdict, %who, %why, "{message}");
         }
         EventPayload::Failback { cluster, .. } => {
-            tracing::warn!(target: "steerdns::server::failback", %cluster, "{message}");
+            tracing::warn!(%cluster, "{message}");
         }
         EventPayload::Shedding(SheddingEvent { cluster, is_shedding: shedding, load_percent }) => {
-            tracing::info!(target: "steerdns::server::balancing", %cluster, shedding, load_percent, "{message}");
+            tracing::info!(%cluster, shedding, load_percent, "{message}");
         }
         EventPayload::Path { key: PathKey { country, asn, cluster, trouble }, ended, .. } => {
             let trouble = trouble.name();
-            tracing::info!(target: "steerdns::server::reloading", %cluster, %country, asn, trouble, ended, "{message}");
+            tracing::info!(%cluster, %country, asn, trouble, ended, "{message}");
         }
         EventPayload::Reload { has_removals: true, .. } => {
-            tracing::warn!(target: "steerdns::server::reloading", "{message}");
+            tracing::warn!("{message}");
         }
-        EventPayload::Reload { .. } => tracing::info!(target: "steerdns::server::reloading", "{message}"),
+        EventPayload::Reload { .. } => tracing::info!("{message}"),
         EventPayload::Rejected { commit: Some(commit), .. } => {
-            tracing::error!(target: "steerdns::server::following", %commit, "{message}");
+            tracing::error!(%commit, "{message}");
         }
         EventPayload::Rejected { occasion: RejectionOccasion::Reload { .. }, .. } => {
-            tracing::error!(target: "steerdns::server::reloading", "{message}");
+            tracing::error!("{message}");
         }
         EventPayload::Commit { commit, action } => match action {
             CommitAction::Activated => {
-                tracing::info!(target: "steerdns::server::following", %commit, "{message}")
+                tracing::info!(%commit, "{message}")
             }
             CommitAction::Pinned { who, why } => {
-                tracing::warn!(target: "steerdns::server::rollback", %commit, %who, %why, "{message}");
+                tracing::warn!(%commit, %who, %why, "{message}");
             }
             CommitAction::Unpinned { who } => {
-                tracing::warn!(target: "steerdns::server::rollback", %commit, %who, "{message}");
+                tracing::warn!(%commit, %who, "{message}");
             }
         },
         EventPayload::Alert { alert, event, group, .. } => match event {
             AlertEvent::Fired => {
-                tracing::warn!(target: "steerdns::server::alerting", alert, %group, "alert firing: {message}");
+                tracing::warn!(alert, %group, "alert firing: {message}");
             }
             AlertEvent::Repeated => {
-                tracing::warn!(target: "steerdns::server::alerting", alert, %group, "alert still firing: {message}");
+                tracing::warn!(alert, %group, "alert still firing: {message}");
             }
             AlertEvent::Resolved => {
-                tracing::info!(target: "steerdns::server::alerting", alert, %group, "alert {message}");
+                tracing::info!(alert, %group, "alert {message}");
             }
         },
         EventPayload::Eviction { hook, cluster, node, step, .. } => match step {
             EvictionEventStep::Failed => {
-                tracing::error!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+                tracing::error!(%hook, %cluster, %node, "{message}");
             }
             EvictionEventStep::Postponed | EvictionEventStep::Retrying => {
-                tracing::warn!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}");
+                tracing::warn!(%hook, %cluster, %node, "{message}");
             }
-            _ => tracing::info!(target: "steerdns::server::eviction", %hook, %cluster, %node, "{message}"),
+            _ => tracing::info!(%hook, %cluster, %node, "{message}"),
         },
         EventPayload::Inventory(MembershipEvent { cluster, added, draining, retained, removed }) => {
-            tracing::info!(target: "steerdns::server::inventory", %cluster, added, draining, retained, removed, "{message}");
+            tracing::info!(%cluster, added, draining, retained, removed, "{message}");
         }
         EventPayload::Drill { kill, who, .. } => {
-            tracing::warn!(target: "steerdns::server::drilling", %kill, %who, "{message}");
+            tracing::warn!(%kill, %who, "{message}");
         }
         // Startup is logged in more detail, before these events are published.
         EventPayload::Start { .. } | EventPayload::Rejected { .. } | EventPayload::Lost => {}
