@@ -113,7 +113,10 @@ impl<'a> ImportFileLoader<'a> {
         let display_path = found.to_string_lossy();
         let decoded = match bind_raw::decode_to_master_file(&bytes) {
             Some(text) => text.map(|text| Arc::new(SourceFile { path: display_path.as_ref().into(), text })),
-            None => encoding::decode_zone_file(&display_path, bytes).map(|(source, _)| source),
+            None => {
+                let without_bom = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+                encoding::decode_zone_file(&display_path, without_bom.to_vec()).map(|(source, _)| source)
+            }
         };
         decoded.map_err(|message| format!("`{}` {message}", format_value(&display_path)))
     }

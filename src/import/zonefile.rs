@@ -90,7 +90,7 @@ pub(super) fn lines_with_spans(source: &Arc<SourceFile>) -> impl Iterator<Item =
     source.text.split_inclusive('\n').scan(0, |start, line| {
         let span = SourceSpan { source: source.clone(), range: *start..*start + line.trim_end().len() };
         *start += line.len();
-        Some((line.trim_end().trim_start_matches('\u{feff}'), span))
+        Some((line.trim_end(), span))
     })
 }
 

@@ -303,7 +303,6 @@ fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     }
     match bytes.len() as u64 > MAX_INPUT_BYTES {
         true => Err(io::Error::other(format!("input is larger than {} MiB", MAX_INPUT_BYTES >> 20))),
-        // Windows editors and shells add a byte order mark, or write UTF-16.
-        false => Ok(csv::decode_text(bytes).trim_start_matches('\u{feff}').into()),
+        false => Ok(csv::decode_text(&bytes).into()),
     }
 }

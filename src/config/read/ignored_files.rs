@@ -197,15 +197,12 @@ impl IgnoredFileScanner<'_> {
             && tokens.any(|token| {
                 ZONE_FILE_KEYWORDS.iter().any(|keyword| token.eq_ignore_ascii_case(keyword.as_bytes()))
             });
-        let text = csv::decode_text(bytes[..bytes.len().min(SCAN_BYTES_MAX)].to_vec());
+        let text = csv::decode_text(&bytes[..bytes.len().min(SCAN_BYTES_MAX)]);
         let is_zone_file = text
             .split_whitespace()
             .any(|token| ZONE_FILE_KEYWORDS.iter().any(|keyword| token.eq_ignore_ascii_case(keyword)));
 
-        if !should_warn
-            && text.lines().any(|line| {
-                TOML_HEADERS.iter().any(|header| line.trim_start_matches('\u{feff}').starts_with(header))
-            })
+        if !should_warn && text.lines().any(|line| TOML_HEADERS.iter().any(|header| line.starts_with(header)))
         {
             return Some(note(
                 "is ignored because of its name",
@@ -225,7 +222,7 @@ impl IgnoredFileScanner<'_> {
         let diagnostic = match (loaded, csv::detect_undecodable(&bytes)) {
             (Some(loaded), _) => superseded_by(&loaded),
             (None, Some(kind)) => {
-                note(kind.error_message(), "only files named `<zone>.zone` are loaded".into())
+                note(&kind.error_message(), "only files named `<zone>.zone` are loaded".into())
             }
             (None, None) => {
                 let generic_hint = || {

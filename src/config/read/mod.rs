@@ -543,7 +543,7 @@ impl ConfigReader<'_> {
             ));
             return None;
         }
-        Some(Arc::new(SourceFile { path: name.into(), text: csv::decode_text(bytes) }))
+        Some(Arc::new(SourceFile { path: name.into(), text: csv::decode_text(&bytes) }))
     }
 
     /// Reads a file, reporting a failure at `reference_span`, where another file refers to it.

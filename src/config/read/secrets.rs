@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::text::decode_strictly;
 use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::dns::wire::name::Name;
 
@@ -44,9 +45,7 @@ pub(crate) struct TsigKeyFile {
 /// `algorithm:name:secret` as for `dig -y`. If there are several keys, returns the one called `name`, or else
 /// the first.
 pub(crate) fn parse_tsig_key_file(bytes: &[u8], name: &Name) -> Result<TsigKeyFile, String> {
-    let text = std::str::from_utf8(bytes)
-        .map_err(|_| "is not valid UTF-8 text".to_owned())?
-        .trim_start_matches('\u{feff}');
+    let text = &*decode_strictly(bytes).ok_or("is not valid UTF-8 text")?;
     // Try bare base64 first, because a secret can start with `//` like a comment.
     if let (Ok(secret), false) = (decode_tsig_secret(text), text.trim().contains(char::is_whitespace)) {
         return Ok(TsigKeyFile { secret, ..TsigKeyFile::default() });
@@ -189,13 +188,13 @@ pub(crate) fn parse_srt_passphrase(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Returns the only line of a file, without a byte order mark or surrounding whitespace.
-fn parse_single_line(bytes: &[u8]) -> Result<&str, String> {
-    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("is not valid UTF-8 text")?.trim_start_matches('\u{feff}').trim();
+fn parse_single_line(bytes: &[u8]) -> Result<String, String> {
+    let text = decode_strictly(bytes).ok_or("is not valid UTF-8 text")?;
+    let text = text.trim();
     if text.contains(char::is_control) {
         Err("must contain a single line without control characters".into())
     } else {
-        Ok(text)
+        Ok(text.into())
     }
 }
 

@@ -1,7 +1,7 @@
 //! A lenient CSV parser for published feeds and spreadsheet exports: RFC 4180 and common variants.
 //!
 //! ```text
-//! encoding    UTF-8, UTF-16 with a byte order mark, else Latin-1 (Windows-1252 differs only in 0x80 to 0x9F)
+//! encoding    UTF-8, or UTF-16 with a byte order mark
 //! line ends   LF, CRLF or CR
 //! separators  comma, semicolon (in locales with a decimal comma) or tab
 //! comments    from `#` to the end of the line, except inside a quoted field
@@ -31,24 +31,9 @@ pub fn detect_undecodable(bytes: &[u8]) -> Option<FileKind> {
     FileKind::detect(bytes).filter(|kind| !kind.is_text() && !has_utf16_bom)
 }
 
-/// Decodes a file from UTF-8, UTF-16 or Latin-1, and converts bare CR line endings to LF.
-pub fn decode_text(bytes: Vec<u8>) -> String {
-    let utf_16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        char::decode_utf16(units).map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
-    };
-    let text = match bytes[..] {
-        [0xFF, 0xFE, ..] => utf_16(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => utf_16(u16::from_be_bytes),
-        // The relevant fields are ASCII. Other characters occur only in city names, which are ignored.
-        _ => String::from_utf8(bytes)
-            .unwrap_or_else(|error| error.as_bytes().iter().map(|byte| char::from(*byte)).collect()),
-    };
-    let is_bare_cr = |offset: usize| text.as_bytes().get(offset + 1) != Some(&b'\n');
-    match text.match_indices('\r').any(|(offset, _)| is_bare_cr(offset)) {
-        true => text.replace("\r\n", "\n").replace('\r', "\n"),
-        false => text,
-    }
+/// An invalid byte affects only its own field. Converts line endings to LF.
+pub fn decode_text(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// A CSV field and its position in the file.
@@ -76,11 +61,7 @@ pub(crate) fn data_lines(text: &str) -> impl Iterator<Item = CsvLine<'_>> {
     let all = text.split_inclusive('\n').map(move |line| {
         let start = next;
         next += line.len();
-        let without_bom = if start == 0 { line.trim_start_matches('\u{feff}') } else { line };
-        CsvLine {
-            text: without_bom.trim_end_matches(['\n', '\r']),
-            start: start + line.len() - without_bom.len(),
-        }
+        CsvLine { text: line.trim_end_matches(['\n', '\r']), start }
     });
     all.filter(|line| {
         let first = line.text.trim_start().trim_start_matches('"').trim_start();
@@ -320,9 +301,10 @@ mod tests {
             original.replace('\n', "\r\n").into_bytes(),
             original.replace('\n', "\r").into_bytes(),
         ] {
-            assert_eq!(parse_rows(&decode_text(bytes.clone())), expected, "{bytes:?}");
+            assert_eq!(parse_rows(&decode_text(&bytes)), expected, "{bytes:?}");
         }
-        assert_eq!(decode_text(b"S\xe3o Paulo".to_vec()), "São Paulo");
+        let mixed = [b"# S\xe3o Paulo\n", "成都".as_bytes()].concat();
+        assert_eq!(parse_rows(&decode_text(&mixed)), [["成都"]], "a Latin-1 comment garbles nothing else");
     }
 
     #[test]
@@ -336,7 +318,7 @@ mod tests {
         /// For any input, field spans are ordered and lie within the text.
         #[test]
         fn arbitrary_bytes_yield_valid_spans(bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b','), Just(b'"'), Just(b'\n')], 0..80)) {
-            let text = decode_text(bytes);
+            let text = decode_text(&bytes);
             for line in data_lines(&text) {
                 let mut fields = Vec::new();
                 let _ = line.split_fields(line.detect_separator(), &mut fields);

@@ -25,7 +25,6 @@ pub(crate) fn parse_prefix_file(
     let mut offset = 0;
     for line in source.text.split_inclusive('\n') {
         let body = line.split('#').next().unwrap_or_default();
-        let body = if offset == 0 { body.trim_start_matches('\u{feff}') } else { body };
         let text = body.trim();
         if !text.is_empty() {
             let start = offset + line.find(text).unwrap_or(0);
@@ -125,7 +124,7 @@ mod tests {
     #[test]
     fn prefix_file_has_one_prefix_per_line_and_comments() {
         let mut diagnostics = Vec::new();
-        let text = "\u{feff}# ours\n192.0.2.0/24 # core\r\n\n  2001:db8::/32\n198.51.100.7";
+        let text = "# ours\n192.0.2.0/24 # core\r\n\n  2001:db8::/32\n198.51.100.7";
         let prefixes: Vec<String> = parse_prefix_file(&source(text), &mut diagnostics)
             .iter()
             .map(|prefix| prefix.value.to_string())

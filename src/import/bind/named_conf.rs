@@ -261,7 +261,7 @@ fn tokenize(source: &Arc<SourceFile>) -> Vec<(BindToken, SourceSpan)> {
             '{' => (Some(BindToken::OpenBrace), 1),
             '}' => (Some(BindToken::CloseBrace), 1),
             ';' => (Some(BindToken::Semicolon), 1),
-            _ if first.is_whitespace() || first == '\u{feff}' => (None, first.len_utf8()),
+            _ if first.is_whitespace() => (None, first.len_utf8()),
             _ => {
                 let len =
                     rest.find(|c: char| c.is_whitespace() || ";{}\"#".contains(c)).unwrap_or(rest.len());

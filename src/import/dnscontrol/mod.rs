@@ -65,7 +65,7 @@ pub(super) fn import_files(
     let mut route53_refs = Route53References::default();
     for file in files {
         let parsed = loader.read_text(file).map_err(Diagnostic::global_error).and_then(|source| {
-            if !source.text.trim_start_matches('\u{feff}').trim_start().starts_with('{') {
+            if !source.text.trim_start().starts_with('{') {
                 return get_zones::parse_zones(&source, diagnostics);
             }
             let root = yaml::parse_single_document(&source)?;

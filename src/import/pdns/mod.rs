@@ -70,7 +70,7 @@ pub(super) fn import_file(
     };
     let mut importer = PdnsImporter { dialect, view, loader, has_lua_records: Cell::new(false) };
     let mut model = ImportModel::default();
-    let lines = || source.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim_start());
+    let lines = || source.text.lines().map(|line| line.trim_start());
     let has_keyword = |keyword: &str| lines().any(|line| line.starts_with(keyword));
     if has_keyword("zonefile:") || has_keyword("zonesdir:") {
         return nsd::import_file(file, loader, diagnostics);

@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 
 use super::{accounting, partial_plan, plan};
 use crate::loader::ImportFileLoader;
+use crate::loader::without_bom;
 use steerdns_config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use steerdns_config::foreign::value::{SourceContent, SourceValue};
 use steerdns_config::text::wording::format_value;
@@ -172,8 +173,9 @@ fn load_instances(
         return Err(reject("is a binary Terraform plan, not JSON"));
     }
 
-    let (source, _) = encoding::decode_zone_file(&path, bytes).map_err(reject)?;
-    let text = source.text.trim_start_matches('\u{feff}');
+    let (source, _) =
+        encoding::decode_zone_file(&path, without_bom(&bytes)).map_err(|reason| reject(&reason))?;
+    let text = &*source.text;
     let root: Json = serde_json::from_str(text).map_err(|error| match text {
         _ if text.starts_with("{\"@level\"") => {
             reject("is the log output of `terraform plan -json`, which has no resource attributes")

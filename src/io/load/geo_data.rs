@@ -245,7 +245,7 @@ impl LoadedGeofeed {
         bytes: Vec<u8>,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> LoadedGeofeed {
-        let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
+        let source = SourceFile { path: file.path.to_string_lossy().into(), text: csv::decode_text(&bytes) };
         let (feed, warnings) = steerdns_config::tables::geofeed::parse_geofeed(&Arc::new(source));
         let prefixes = feed.entries.iter().map(|entry| entry.prefix);
         let special = prefixes.filter(overlaps_unroutable).collect();
@@ -267,7 +267,7 @@ impl LoadedGeofeed {
             return Vec::new();
         }
         let source =
-            SourceFile { path: self.file.path.to_string_lossy().into(), text: csv::decode_text(bytes) };
+            SourceFile { path: self.file.path.to_string_lossy().into(), text: csv::decode_text(&bytes) };
         let source = Arc::new(source);
         self.diagnostics.iter().cloned().map(|diagnostic| diagnostic.with_source(&source)).collect()
     }

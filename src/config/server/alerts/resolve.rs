@@ -15,6 +15,7 @@ use super::raw::{
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::SpannedValue;
 use crate::read::unusable_file_error;
+use crate::text::decode_strictly;
 use crate::text::file_kind::{FileKind, explain_parse_failure};
 use crate::text::wording::format_value;
 use steerdns_core::observability::alert::delivery::receiver::{
@@ -164,7 +165,6 @@ fn file_error(path: &SpannedValue<PathBuf>, problem: &str) -> Diagnostic {
     )
 }
 
-/// Reads a UTF-8 file, and strips the byte order mark that Windows editors add.
 fn read_text_file(
     path: &SpannedValue<PathBuf>,
     read_file: &dyn Fn(&Path) -> io::Result<Vec<u8>>,
@@ -173,7 +173,7 @@ fn read_text_file(
     let bytes = read_file_bytes(path, read_file, diagnostics)?;
     // A single line could be a password, whatever it looks like.
     let is_wrong_kind = || bytes.trim_ascii().contains(&b'\n') && FileKind::detect(&bytes).is_some();
-    let Some(text) = std::str::from_utf8(&bytes).ok().filter(|_| !is_wrong_kind()) else {
+    let Some(text) = decode_strictly(&bytes).filter(|_| !is_wrong_kind()) else {
         diagnostics.push(unusable_file_error(
             path,
             &bytes,
@@ -182,7 +182,7 @@ fn read_text_file(
         ));
         return None;
     };
-    Some(text.trim_start_matches('\u{feff}').to_owned())
+    Some(text.into_owned())
 }
 
 /// Reads a file that holds one secret. A password may be any single line; other secrets must be printable
