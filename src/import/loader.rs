@@ -15,7 +15,6 @@ use steerdns_config::foreign::yaml::YamlIncludes;
 use steerdns_config::read::{FileSystem, parent_directory};
 use steerdns_config::text::wording::format_value;
 use steerdns_config::zonefile::encoding;
-use steerdns_core::base::text::matches_glob_by;
 
 /// The maximum number of files read in one import. Mutual includes could otherwise multiply.
 const MAX_FILES: usize = 10_000;
@@ -113,10 +112,7 @@ impl<'a> ImportFileLoader<'a> {
         let display_path = found.to_string_lossy();
         let decoded = match bind_raw::decode_to_master_file(&bytes) {
             Some(text) => text.map(|text| Arc::new(SourceFile { path: display_path.as_ref().into(), text })),
-            None => {
-                let without_bom = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-                encoding::decode_zone_file(&display_path, without_bom.to_vec()).map(|(source, _)| source)
-            }
+            None => encoding::decode_zone_file(&display_path, without_bom(&bytes)).map(|(source, _)| source),
         };
         decoded.map_err(|message| format!("`{}` {message}", format_value(&display_path)))
     }
@@ -135,8 +131,8 @@ impl<'a> ImportFileLoader<'a> {
         self.exists_locally(&self.resolve_file(path))
     }
 
-    /// Returns the files that match `pattern`, relative to the file `parent`. The last component can contain
-    /// `*` and `?`, and a directory matches all files in it.
+    /// Returns the files that match `pattern`, relative to the file `parent`. The last component can be
+    /// a shell pattern, and a directory matches all files in it.
     ///
     /// An unreadable directory is an error, but a pattern without matches is not, because an empty `conf.d`
     /// is common.
@@ -144,7 +140,7 @@ impl<'a> ImportFileLoader<'a> {
         let path = resolve_relative_to(Path::new(parent), pattern);
         let file_pattern =
             path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        if !file_pattern.contains(['*', '?']) {
+        if !is_glob(&file_pattern) {
             let listing = self.list_directory(&self.resolve_file(&path));
             return Ok(match listing {
                 Some(names) => names.iter().map(|name| path.join(name)).collect(),
@@ -177,11 +173,18 @@ pub(super) fn resolve_relative_to(parent: &Path, path: &str) -> PathBuf {
     parent_directory(parent).join(path).components().collect()
 }
 
-/// Returns whether `name` matches a pattern with `*` and `?`.
+pub(super) fn without_bom(bytes: &[u8]) -> Vec<u8> {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).to_vec()
+}
+
+pub(super) fn is_glob(pattern: &str) -> bool {
+    pattern.contains(['*', '?', '['])
+}
+
+/// As in a shell, `**` acts like `*`, and an invalid pattern matches only itself.
 pub(super) fn matches_glob(name: &str, pattern: &str) -> bool {
-    let name: Vec<char> = name.chars().collect();
-    let pattern: Vec<char> = pattern.chars().collect();
-    matches_glob_by(&pattern, &name, |wanted, found| wanted == '?' || wanted == found)
+    name == pattern
+        || glob::Pattern::new(&pattern.replace("**", "*")).is_ok_and(|pattern| pattern.matches(name))
 }
 
 #[cfg(test)]
@@ -195,6 +198,9 @@ mod tests {
             ("a.cfg.old", "*.cfg", false),
             ("ab", "a?", true),
             ("aXbXc", "a*b*c", true),
+            ("10-a.conf", "[0-9]*.conf", true),
+            ("a.conf", "[0-9]*.conf", false),
+            ("a[", "a[", true),
         ] {
             assert_eq!(matches_glob(name, pattern), expected, "{name} {pattern}");
         }

@@ -78,38 +78,6 @@ pub fn encode_hex(bytes: impl AsRef<[u8]>) -> String {
     nibbles.map(|nibble| char::from(b"0123456789abcdef"[usize::from(nibble)])).collect()
 }
 
-/// Returns whether `pattern`, in which `*` matches any sequence, matches all of `text`. `is_match` compares any
-/// other element of the pattern with one of the text. Only the last `*` backtracks, so the time is bounded by
-/// the product of both lengths.
-pub fn matches_glob_by<T: Copy + PartialEq + From<u8>>(
-    pattern: &[T],
-    text: &[T],
-    is_match: impl Fn(T, T) -> bool,
-) -> bool {
-    let wildcard = T::from(b'*');
-    let mut pattern_pos = 0;
-    let mut text_pos = 0;
-    // The position of the last `*`, and how far into the text it has matched.
-    let mut star: Option<(usize, usize)> = None;
-    while text_pos < text.len() {
-        match (pattern.get(pattern_pos), star) {
-            (Some(&wanted), _) if wanted == wildcard => {
-                star = Some((pattern_pos, text_pos));
-                pattern_pos += 1;
-            }
-            (Some(&wanted), _) if is_match(wanted, text[text_pos]) => {
-                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1);
-            }
-            (_, Some((star_pos, matched_to))) => {
-                star = Some((star_pos, matched_to + 1));
-                (pattern_pos, text_pos) = (star_pos + 1, matched_to + 1);
-            }
-            (_, None) => return false,
-        }
-    }
-    pattern[pattern_pos..].iter().all(|rest| *rest == wildcard)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

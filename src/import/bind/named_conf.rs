@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::loader::{ImportFileLoader, resolve_relative_to};
+use crate::loader::{ImportFileLoader, is_glob, resolve_relative_to};
 use steerdns_config::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use steerdns_config::foreign::value::{MAX_NESTING_DEPTH, SourceContent, SourceEntry, SourceValue};
 use steerdns_config::text::wording::format_value;
@@ -210,7 +210,7 @@ impl NamedConfParser<'_> {
         let in_directory = self.directory.join(pattern);
         let paths = match self.loader.exists(&in_directory) {
             true => Ok(vec![in_directory]),
-            false if pattern.contains(['*', '?']) => self.loader.expand_glob(parent, pattern),
+            false if is_glob(pattern) => self.loader.expand_glob(parent, pattern),
             false => Ok(vec![resolve_relative_to(Path::new(&**parent), pattern)]),
         };
         let include_warning = |reason: String| {

@@ -202,7 +202,7 @@ fn relative_origin_and_include_paths_follow_bind_semantics() {
 #[test]
 fn nsd_zones_are_found_through_patterns_includes_and_the_zone_list() {
     let config = b"server:\n  zonesdir: \"zones\"  # here\n  zonelistfile: \"list\"\n\
-        pattern:\n  name: usual\n  zonefile: \"%z/%s.zone\"\n  notify: 192.0.2.9 NOKEY\ninclude: \"more/*.conf\"\n";
+        pattern:\n  name: usual\n  zonefile: \"%z/%s.zone\"\n  notify: 192.0.2.9 NOKEY\ninclude: \"more/[!.]*.con[f]\"\n";
     let zone = format!("{ZONE_HEADER}www A 192.0.2.80\n");
     let directory = write_temp_dir(&[
         ("nsd.conf", config),

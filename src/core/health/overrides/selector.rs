@@ -4,7 +4,6 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::MAX_TEXT_CHARS;
-use crate::base::text::matches_glob_by;
 use crate::health::target::ProbeTarget;
 use crate::topology::cluster::{Cluster, HOST_SEPARATOR, Inventory, Node};
 
@@ -173,8 +172,31 @@ fn matches_node_name(pattern: &str, node: &Node) -> bool {
 }
 
 /// Returns whether `pattern` matches `text`, ignoring ASCII case; `*` matches any characters.
+/// `glob::Pattern` would allocate for each node, and reject the `sin-**` of a stored override.
 fn glob_match(pattern: &str, text: &str) -> bool {
-    matches_glob_by(pattern.as_bytes(), text.as_bytes(), |wanted, found| wanted.eq_ignore_ascii_case(&found))
+    let pattern = pattern.as_bytes();
+    let text = text.as_bytes();
+    let mut pattern_pos = 0;
+    let mut text_pos = 0;
+    // The position of the last `*`, and how far into the text it has matched.
+    let mut star: Option<(usize, usize)> = None;
+    while text_pos < text.len() {
+        match (pattern.get(pattern_pos), star) {
+            (Some(&wanted), _) if wanted == b'*' => {
+                star = Some((pattern_pos, text_pos));
+                pattern_pos += 1;
+            }
+            (Some(&wanted), _) if wanted.eq_ignore_ascii_case(&text[text_pos]) => {
+                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1);
+            }
+            (_, Some((star_pos, matched_to))) => {
+                star = Some((star_pos, matched_to + 1));
+                (pattern_pos, text_pos) = (star_pos + 1, matched_to + 1);
+            }
+            (_, None) => return false,
+        }
+    }
+    pattern[pattern_pos..].iter().all(|rest| *rest == b'*')
 }
 
 #[cfg(test)]
