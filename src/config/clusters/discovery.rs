@@ -6,8 +6,8 @@ use super::checks::parse_header;
 use super::nodes::RawNode;
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
-use crate::server::alerts::{is_loopback_host, split_host_port};
 use crate::text::networks::parse_prefix;
+use crate::text::url::{HttpUrl, is_loopback_host};
 use crate::text::values::take_resolvers;
 use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
@@ -141,8 +141,8 @@ fn parse_endpoint(
     let entries = headers.map(|headers| headers.parse_entries()).unwrap_or_default();
     let headers: Vec<(String, String)> = entries.iter().filter_map(parse_header).collect();
     let text = url.parse_non_empty_string()?;
-    let host = match parse_url_host(text) {
-        Ok(host) => host,
+    let HttpUrl { is_tls, host, .. } = match HttpUrl::parse(text, "`token_file` or `headers`") {
+        Ok(parts) => parts,
         Err(reason) => {
             let diagnostic = Diagnostic::error(url.span.clone(), format!("invalid `url`: {reason}"));
             url.report(diagnostic.with_hint("for example, `\"https://inventory.example.com/sin\"`"));
@@ -150,7 +150,7 @@ fn parse_endpoint(
         }
     };
     if let Some(file) = token_file {
-        if !text.starts_with("https://") && !is_loopback_host(&host) {
+        if !is_tls && !is_loopback_host(&host) {
             let diagnostic = Diagnostic::error(file.span.clone(), "cannot send a token without TLS");
             url.report(diagnostic.with_hint("use `https://` in `url`, or remove `token_file`"));
         }
@@ -161,21 +161,6 @@ fn parse_endpoint(
     }
     let token_file = token_file.map(|file| file.value.clone());
     Some(DiscoveryEndpoint { url: text.into(), headers, token_file, roots: None })
-}
-
-/// Validates an HTTP(S) URL and returns its host, or else the reason why the URL is invalid.
-fn parse_url_host(url: &str) -> Result<String, String> {
-    let Some(("http" | "https", rest)) = url.split_once("://") else {
-        return Err("the URL must start with `http://` or `https://`".into());
-    };
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    if authority.contains('@') {
-        return Err("credentials are not allowed in the URL; use `token_file` or `headers`".into());
-    }
-    if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
-        return Err("the path must not contain spaces, `#` or non-ASCII characters".into());
-    }
-    split_host_port(authority).map(|(host, _)| host)
 }
 
 /// The name is absolute even without a trailing dot. Without `record_type`, a leading underscore means SRV.

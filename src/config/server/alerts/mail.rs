@@ -1,9 +1,9 @@
 //! Parses email receivers.
 
 use super::raw::{RECEIVERS_MAX, RawDeliveryMethod};
-use super::webhook::{is_loopback_host, split_host_port};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader, enforce_max_count, reject_duplicates};
+use crate::text::url::{is_loopback_host, split_host_port};
 use crate::text::wording::invalid_key_reason;
 use steerdns_core::observability::alert::delivery::receiver::{EmailConfig, MailTls};
 

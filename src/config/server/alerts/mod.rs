@@ -22,7 +22,6 @@ pub(crate) use self::raw::{RawDelivery, ReceiverKindTag};
 pub use self::resolve::resolve_alerts;
 pub(crate) use self::resolve::resolve_delivery;
 use self::webhook::parse_http_receiver;
-pub(crate) use self::webhook::{is_loopback_host, split_host_port};
 use crate::diagnostic::{self, Diagnostic};
 use crate::document::{ConfigValue, TableReader};
 use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, MailTls};

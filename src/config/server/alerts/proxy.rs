@@ -1,9 +1,9 @@
 //! Parses the HTTP proxy of `[alert]` and of its receivers.
 
 use super::raw::{RawDelivery, RawDeliveryMethod, RawProxy};
-use super::webhook::{is_loopback_host, split_host_port};
 use crate::diagnostic::{Diagnostic, DiagnosticSink};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::text::url::{HttpUrl, is_loopback_host};
 
 /// What the `proxy` key of `[alert]` or of a receiver says.
 #[derive(Clone, Debug)]
@@ -89,18 +89,13 @@ fn parse_proxy_user(value: &ConfigValue<'_>) -> Option<String> {
 
 /// Splits the URL of an HTTP proxy into its host and port, or returns the reason why it is invalid.
 fn parse_proxy_url(text: &str) -> Result<(String, u16), String> {
-    let authority = text.strip_prefix("http://").ok_or("the URL must start with `http://`")?;
-    let authority = authority.strip_suffix('/').unwrap_or(authority);
-    if authority.contains('@') {
-        return Err(
-            "credentials are not allowed in the URL; use `proxy_user` and `proxy_password_file`".into()
-        );
+    if !text.to_ascii_lowercase().starts_with("http://") {
+        return Err("the URL must start with `http://`".into());
     }
-    if authority.contains(['/', '?', '#']) {
-        return Err("the URL must not have a path".into());
+    match HttpUrl::parse(text, "`proxy_user` and `proxy_password_file`")? {
+        HttpUrl { host, port, path: "" | "/", .. } => Ok((host, port)),
+        _ => Err("the URL must not have a path".into()),
     }
-    let (host, port) = split_host_port(authority)?;
-    Ok((host, port.unwrap_or(80)))
 }
 
 #[cfg(test)]

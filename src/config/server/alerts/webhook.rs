@@ -1,7 +1,5 @@
 //! Parses HTTP receivers: URL, headers and authentication.
 
-use std::net::{IpAddr, Ipv6Addr};
-
 use super::body::{
     BodyTemplateSpec, builtin_template, parse_expected_response, parse_form_body, parse_json_body,
     template_diagnostic,
@@ -11,6 +9,7 @@ use super::raw::{RawDeliveryMethod, RawPayload, ReceiverKindTag, ReceiverUrl};
 use crate::clusters::checks::expect::{parse_status_range, parse_status_ranges};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
+use crate::text::url::{HttpUrl, is_loopback_host};
 use crate::text::wording::format_value;
 use steerdns_core::observability::alert::text::message::{PAGERDUTY_BODY, SLACK_BODY, TOKEN_PLACEHOLDER};
 use steerdns_core::observability::alert::text::template::{BodyEscaping, MessageTemplate};
@@ -161,50 +160,10 @@ fn parse_url_value(text: &str, value: &ConfigValue<'_>) -> Option<ReceiverUrl> {
 
 /// Splits an HTTP(S) URL into its parts, or returns the reason why it is invalid.
 fn parse_url(text: &str) -> Result<ReceiverUrl, String> {
-    let (is_tls, rest) = match text.split_once("://") {
-        Some(("http", rest)) => (false, rest),
-        Some(("https", rest)) => (true, rest),
-        _ => return Err("the URL must start with `http://` or `https://`".into()),
-    };
-    // The path is a template, since it may contain the secret as `{{token}}`.
-    let end = rest.find(['/', '?']).unwrap_or(rest.len());
-    let (authority, path) = rest.split_at(end);
-    if authority.contains('@') {
-        return Err("credentials are not allowed in the URL; use `token_file`".into());
-    }
-    let (host, port) = split_host_port(authority)?;
-    if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
-        return Err("the path must not contain spaces, `#` or non-ASCII characters".into());
-    }
+    let HttpUrl { is_tls, host, port, path } = HttpUrl::parse(text, "`token_file`")?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let path = MessageTemplate::parse(&path, &[TOKEN_PLACEHOLDER]).map_err(|error| error.to_string())?;
-    Ok(ReceiverUrl { is_tls, host, port: port.unwrap_or(if is_tls { 443 } else { 80 }), path })
-}
-
-/// Returns whether `host` is a loopback host. Secrets may be sent there without TLS, because they never cross
-/// a network.
-pub(crate) fn is_loopback_host(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-/// Splits `host`, `host:port` or `[v6]:port` into the host, without brackets, and the port, if there is one.
-pub(crate) fn split_host_port(text: &str) -> Result<(String, Option<u16>), String> {
-    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, rest)) if rest.is_empty() || rest.starts_with(':') => (host, rest.strip_prefix(':')),
-        _ => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
-    };
-    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    let is_host = match text.starts_with('[') {
-        true => host.parse::<Ipv6Addr>().is_ok(),
-        false => !host.is_empty() && host.bytes().all(is_name_byte),
-    };
-    if !is_host {
-        return Err("the host is missing or invalid".into());
-    }
-    let port = port.map(|port| {
-        port.parse::<u16>().ok().filter(|port| *port > 0).ok_or("the port must be a number from 1 to 65535")
-    });
-    Ok((host.to_owned(), port.transpose()?))
+    Ok(ReceiverUrl { is_tls, host, port, path })
 }
 
 /// Returns lowercase header names, and value templates that may use `{{token}}`. Reports and skips invalid
