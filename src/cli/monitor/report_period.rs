@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use steerdns_config::text::duration;
-use steerdns_core::base::time::{duration_to_millis, format_date, format_display_time, parse_rfc3339};
+use steerdns_config::text::time::OperatorTime;
+use steerdns_core::base::time::{duration_to_millis, format_date, format_display_time};
 use steerdns_core::observability::history::period::ReportPeriod;
 
 const DAY_MS: u64 = 86_400_000;
@@ -67,32 +68,21 @@ pub(crate) fn parse_period(since: &str, until: Option<&str>, now: Duration) -> R
 /// Parses `now`, a duration before `now`, a date, a time of day, or both. Also returns the UTC offset in
 /// seconds.
 fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(TimeSpec, i64), String> {
-    let normalized = text.trim().to_ascii_uppercase();
-    let ago = if normalized == "NOW" {
-        Some(Duration::ZERO)
-    } else {
-        duration::parse_duration(&normalized.to_ascii_lowercase())
-    };
+    let normalized = text.trim().to_ascii_lowercase();
+    let ago = if normalized == "now" { Some(Duration::ZERO) } else { duration::parse_duration(&normalized) };
     if let Some(ago) = ago {
         return Ok((TimeSpec::Absolute(duration_to_millis(now.saturating_sub(ago))), default_offset_secs));
     }
 
     let parse = || {
-        let (local, offset_secs) = split_utc_offset(&normalized, default_offset_secs)?;
-        let (day, clock) = match local.split_once([' ', 'T']) {
-            Some((day, clock)) => (Some(day), clock.trim()),
-            None if local.contains(':') => (None, local),
-            None => (Some(local), "00:00"),
+        let time = OperatorTime::parse(text)?;
+        let unix_ms = time.to_unix_ms(default_offset_secs.try_into().ok()?)?;
+        let spec = if time.date.is_some() {
+            TimeSpec::Absolute(unix_ms)
+        } else {
+            TimeSpec::TimeOfDay(unix_ms % DAY_MS)
         };
-        let zero = if clock.find(':')? == 1 { "0" } else { "" };
-        // An unspecified day is treated as January 2, 1970, so that no offset leads to a time before the
-        // epoch.
-        let unix_ms = parse_rfc3339(&format!("{}T{zero}{clock}Z", day.unwrap_or("1970-01-02")))?;
-        let unix_ms = duration_to_millis(unix_ms).checked_add_signed(-offset_secs * 1000)?;
-        Some((
-            if day.is_some() { TimeSpec::Absolute(unix_ms) } else { TimeSpec::TimeOfDay(unix_ms % DAY_MS) },
-            offset_secs,
-        ))
+        Some((spec, time.offset_secs.map_or(default_offset_secs, i64::from)))
     };
 
     parse().ok_or_else(|| {
@@ -102,26 +92,4 @@ fn parse_time(text: &str, default_offset_secs: i64, now: Duration) -> Result<(Ti
             format_date(now)
         )
     })
-}
-
-/// Splits a time into its local part and its UTC offset in seconds. Returns `None` if the offset is
-/// malformed.
-fn split_utc_offset(text: &str, default_offset_secs: i64) -> Option<(&str, i64)> {
-    if let Some(local) = text.strip_suffix("UTC").or_else(|| text.strip_suffix('Z')) {
-        return Some((local.trim_end(), 0));
-    }
-    let Some(sign_pos) = text.rfind(['+', '-']).filter(|sign_pos| text[..*sign_pos].contains(':')) else {
-        return Some((text, default_offset_secs));
-    };
-    let (local, offset) = text.split_at(sign_pos);
-    let digits = &offset[1..];
-    let (hours, minutes) =
-        digits.split_once(':').or_else(|| digits.split_at_checked(2)).unwrap_or((digits, ""));
-    let hours = hours.parse::<u8>().ok().filter(|hours| *hours < 24)?;
-    let minutes =
-        if minutes.is_empty() { 0 } else { minutes.parse::<u8>().ok().filter(|minutes| *minutes < 60)? };
-    let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60;
-    // Reports show offsets as `UTC+07:00`.
-    let local = local.strip_suffix("UTC").unwrap_or(local);
-    Some((local.trim_end(), if offset.starts_with('-') { -seconds } else { seconds }))
 }

@@ -8,6 +8,7 @@ pub(crate) mod geo_codes;
 pub mod idn;
 pub mod lines;
 pub(crate) mod networks;
+pub mod time;
 pub(crate) mod url;
 pub(crate) mod values;
 pub mod wording;

@@ -57,20 +57,22 @@ pub fn parse_rfc3339(text: &str) -> Option<Duration> {
 /// Reformats the output of [`format_rfc3339`] for display: `2027-01-10 02:00 UTC`. Seconds are omitted if
 /// they are zero.
 pub fn humanize_rfc3339(rfc3339: &str) -> String {
-    let time = rfc3339.trim_end_matches('Z');
-    let time = time.strip_suffix(".000").unwrap_or(time);
-    format!("{} UTC", time.strip_suffix(":00").unwrap_or(time).replacen('T', " ", 1))
+    parse_rfc3339(rfc3339).map_or_else(|| rfc3339.into(), format_display_time)
 }
 
 /// Formats a Unix time as [`humanize_rfc3339`] does.
 pub fn format_display_time(unix_time: Duration) -> String {
-    humanize_rfc3339(&format_rfc3339(unix_time))
+    let pattern = match unix_time.subsec_millis() {
+        0 if unix_time.as_secs().is_multiple_of(60) => "%F %H:%M UTC",
+        0 => "%F %T UTC",
+        _ => "%F %T%.3f UTC",
+    };
+    to_timestamp(unix_time).strftime(pattern).to_string()
 }
 
 /// Formats the UTC date of a Unix time, such as `2027-01-10`.
 pub fn format_date(unix_time: Duration) -> String {
-    let rfc3339 = to_timestamp(unix_time).to_string();
-    rfc3339.split('T').next().unwrap_or_default().to_owned()
+    to_timestamp(unix_time).strftime("%F").to_string()
 }
 
 /// Converts a Unix time to a timestamp with millisecond precision, saturating at the maximum.

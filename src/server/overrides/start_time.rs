@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-
+use steerdns_config::text::time::OperatorTime;
 use steerdns_core::base::time::{format_date, format_display_time};
 
 /// How far in the future an override may start.
@@ -14,11 +13,8 @@ const MAX_SCHEDULE_AHEAD: Duration = Duration::from_secs(366 * 86_400);
 pub(super) fn parse_start_time(text: &str, now: Duration) -> Result<u64, String> {
     let tomorrow = format_date(now + Duration::from_secs(86_400));
     let example = format!("use a time such as `{tomorrow} 02:00` (UTC) or `{tomorrow} 02:00+07:00`");
-    let trimmed = text.trim();
-    // Operators copy times as steerdns prints them, with a `UTC` suffix.
-    let trimmed = trimmed.strip_suffix("UTC").map_or(trimmed, str::trim_end);
-    let time = format!("{trimmed}Z").parse::<Timestamp>().or_else(|_| trimmed.parse());
-    let unix_ms = time.ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
+    let time = OperatorTime::parse(text).filter(|time| time.date.is_some() && time.time.is_some());
+    let unix_ms = time.and_then(|time| time.to_unix_ms(0));
     let Some(unix_ms) = unix_ms else { return Err(format!("invalid time `{text}`: {example}")) };
     match Duration::from_millis(unix_ms).checked_sub(now) {
         None => Err(format!(
@@ -51,6 +47,10 @@ mod tests {
         for text in [
             "2027-01-10 02:00",
             "2027-01-10T02:00",
+            "2027-01-10 2:00",
+            "2027-01-10 02:00 utc",
+            "2027-01-10 09:00 +07:00",
+            "2027-01-10 09:00:00 UTC+07:00",
             " 2027-01-10 02:00:00 ",
             "2027-01-10 02:00 UTC",
             "2027-01-10T02:00:00.000Z",
