@@ -46,11 +46,11 @@ impl<'a> BindByteReader<'a> {
 
 /// Returns `None` if `bytes` is not in a binary BIND format. Fails if it is corrupt or in the `map` format,
 /// with a message fragment that follows the file's path.
-pub(super) fn decode_to_master_file(bytes: &[u8]) -> Option<Result<String, &'static str>> {
+pub(super) fn decode_to_master_file(bytes: &[u8]) -> Option<Result<String, String>> {
     let mut reader = BindByteReader(bytes);
     match reader.read_u32()? {
         FORMAT_RAW => {
-            Some(parse_records(reader).map(|records| format_records(&records)).ok_or(CORRUPT_MESSAGE))
+            Some(parse_records(reader).map(|records| format_records(&records)).ok_or(CORRUPT_MESSAGE.into()))
         }
         FORMAT_MAP => Some(Err(FileKind::BindMap.error_message())),
         _ => None,

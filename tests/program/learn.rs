@@ -105,9 +105,9 @@ fn unusable_lines_are_counted_and_unusable_logs_keep_the_previous_table() {
         (b"", "no usable RTT samples"),
         (&compressed[..compressed.len() / 2], "`-`: "),
         (b"\xff\xfe1\0", "UTF-16"),
-        (b"\x28\xb5\x2f\xfd", "zstd -dc"),
-        (b"BZh91AY&SY", "bzip2 -dc"),
-        (b"PK\x03\x04", "unzip -p"),
+        (b"\x28\xb5\x2f\xfd\0", "`.zst`"),
+        (b"BZh91AY&SY\0", "`.bz2`"),
+        (b"PK\x03\x04", "`.zip`"),
         (b"{\"status\":200}", "--columns address="),
     ] {
         let (code, _, stderr) = run_learn(&fixture, &["--output", "rtt.csv", "-"], input);

@@ -141,7 +141,7 @@ fn parse_dnskey_records(text: &str) -> Result<Vec<(Name, PublicKey)>, String> {
 fn read_text_file(path: &Path) -> Result<String, String> {
     let bytes = read_file(path).map_err(|error| file_error(path, &format!("cannot be read: {error}")))?;
     if let Some(kind) = FileKind::detect(&bytes) {
-        return Err(file_error(path, kind.error_message()));
+        return Err(file_error(path, &kind.error_message()));
     }
     String::from_utf8(bytes).map_err(|_| file_error(path, "is not valid UTF-8"))
 }

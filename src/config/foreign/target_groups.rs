@@ -6,13 +6,15 @@
 
 mod json;
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::value::{SourceContent, SourceValue};
 use super::yaml;
 use crate::diagnostic::{SourceFile, SourceSpan};
-use crate::text::file_kind::FileKind;
+use crate::text::decode_strictly;
+use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::format_value;
 use steerdns_core::topology::node_list::{InventoryEntry, NAME_LABEL, WEIGHT_LABEL};
 
@@ -47,7 +49,7 @@ pub struct TargetList {
 /// Returns one entry for each valid target. Ignores a UTF-8 byte order mark, and the labels of other
 /// programs. Fails with a one-line message if the structure is invalid, or if all targets are.
 pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<TargetList, String> {
-    let document = parse_document(decode_text(bytes)?, syntax)?;
+    let document = parse_document(&decode_text(bytes)?, syntax)?;
     let groups = match &document.content {
         SourceContent::List(groups) => groups,
         // Go encodes an empty slice as `null`, and Prometheus accepts that.
@@ -75,16 +77,14 @@ pub fn parse_target_groups(bytes: &[u8], syntax: TargetListSyntax) -> Result<Tar
     }
 }
 
-/// Strips a byte order mark. The error says what the document is instead, such as binary data, an HTML page
-/// or empty.
-fn decode_text(bytes: &[u8]) -> Result<&str, String> {
-    // The parser's messages for a web page and an error response suit an API better than download advice.
-    let is_response = |kind: &FileKind| matches!(kind, FileKind::WebPage | FileKind::DownloadError);
-    if let Some(kind) = FileKind::detect(bytes).filter(|kind| !is_response(kind)) {
-        return Err(format!("the document {}", kind.error_message()));
-    }
-    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("expected UTF-8 text, found binary data")?.trim_start_matches('\u{feff}');
+/// The error says what the document is instead, such as binary data, an HTML page or empty.
+fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    let Some(text) = decode_strictly(bytes) else {
+        return Err(format!(
+            "the document {}",
+            explain_parse_failure(bytes, "is binary data, not UTF-8 text")
+        ));
+    };
     match text.trim_start().chars().next() {
         None => Err(NO_CONTENT.into()),
         Some('<') => Err("expected a list of target groups, found an HTML or XML page".into()),
@@ -236,7 +236,6 @@ mod tests {
             (b"\xef\xbb\xbf \r\n", Yaml, "the document is empty"),
             (b"# no nodes yet\n", Yaml, "the document is empty"),
             (b"\n<!DOCTYPE html><title>Sign in</title>", Json, "found an HTML or XML page"),
-            (b"\xff\xfe[\0]\0", Yaml, "is encoded as UTF-16"),
             (b"\x1f\x8b\x08", Json, "is a gzip archive"),
             (b"version https://git-lfs.github.com/spec/v1\n", Yaml, "is a Git LFS pointer"),
             (b"[]\0\0\0", Yaml, "found binary data"),

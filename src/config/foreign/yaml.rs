@@ -75,9 +75,7 @@ fn parse_document(
 ) -> Result<SourceValue, Diagnostic> {
     let spans = YamlSpanMapper::new(source);
     let mut parser = YamlParser { spans, anchors: Vec::new(), budget, loader, include_depth: depth };
-    // Windows editors start files with a byte order mark. Replacing it with a newline preserves the offsets.
-    let without_bom = source.text.strip_prefix('\u{feff}').map(|text| format!("\n{text}"));
-    let text = without_bom.as_deref().unwrap_or(&source.text);
+    let text = &*source.text;
     let without_surrogates = replace_json_surrogates(text);
     let mut events = Parser::new_from_str(without_surrogates.as_deref().unwrap_or(text));
     let first = parser.parse_next_document(&mut events)?;

@@ -286,12 +286,6 @@ impl ConfigReader<'_> {
             let origin = match origin {
                 Ok(origin) => origin,
                 Err(error) => {
-                    // Archives from macOS contain a `._` file for each file.
-                    let bytes = (self.lint_fs.read_file)(&path).unwrap_or_default();
-                    if let Some(kind @ FileKind::AppleDouble) = FileKind::detect(&bytes) {
-                        self.report_wrong_kind(&path, kind);
-                        continue;
-                    }
                     let message =
                         format!("invalid zone name in file name `{}`: {error}", format_file_path(&path));
                     self.report_file_error(
@@ -526,7 +520,7 @@ impl ConfigReader<'_> {
                 Some(source)
             }
             Err(message) => {
-                self.diagnostics.push(wrong_kind_error(path, message));
+                self.diagnostics.push(wrong_kind_error(path, &message));
                 None
             }
         }
@@ -589,7 +583,7 @@ impl ConfigReader<'_> {
 
     /// Reports that the file is really a `kind` such as an archive, an HTML page or a Git LFS pointer.
     fn report_wrong_kind(&mut self, path: &Path, kind: FileKind) {
-        self.diagnostics.push(wrong_kind_error(path, kind.error_message()));
+        self.diagnostics.push(wrong_kind_error(path, &kind.error_message()));
     }
 
     fn report_file_error(&mut self, message: String, hint: &str) {
@@ -624,7 +618,8 @@ pub(crate) fn unusable_file_error(
 ) -> Diagnostic {
     let name = format_value(&path.value.to_string_lossy());
     let error = |problem: &str| Diagnostic::error(path.span.clone(), format!("`{name}` {problem}"));
-    FileKind::detect(bytes).map_or_else(|| error(problem).with_hint(hint), |kind| error(kind.error_message()))
+    FileKind::detect(bytes)
+        .map_or_else(|| error(problem).with_hint(hint), |kind| error(&kind.error_message()))
 }
 
 /// The line that starts a PEM certificate (RFC 7468 §5.1).

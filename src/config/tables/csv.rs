@@ -27,8 +27,7 @@ const ABORT_AFTER_INVALID_LINES: usize = 100;
 
 /// Returns what a file really is if [`decode_text`] cannot turn its contents, `bytes`, into lines of text.
 pub fn detect_undecodable(bytes: &[u8]) -> Option<FileKind> {
-    let has_utf16_bom = matches!(bytes, [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]);
-    FileKind::detect(bytes).filter(|kind| !kind.is_text() && !has_utf16_bom)
+    FileKind::detect(bytes).filter(|kind| !kind.is_text() && *kind != FileKind::Utf16)
 }
 
 /// An invalid byte affects only its own field. Converts line endings to LF.

@@ -1,6 +1,5 @@
 //! Value parsers and message formatting helpers shared by several file formats.
 
-pub mod archives;
 pub(crate) mod confusables;
 pub mod duration;
 pub mod file_kind;

@@ -11,10 +11,7 @@ use crate::text::file_kind::FileKind;
 /// if it is in a comment.
 ///
 /// Fails for a file of another [kind](FileKind), with a message that follows the file's path.
-pub fn decode_zone_file(
-    path: &str,
-    bytes: Vec<u8>,
-) -> Result<(Arc<SourceFile>, Option<Diagnostic>), &'static str> {
+pub fn decode_zone_file(path: &str, bytes: Vec<u8>) -> Result<(Arc<SourceFile>, Option<Diagnostic>), String> {
     if let Some(kind) = FileKind::detect(&bytes) {
         return Err(kind.error_message());
     }

@@ -219,8 +219,7 @@ mod tests {
             ["%s.zone", "*;CZ", "*", "@", "&a", "!a", "{a}", "|", ">", "null", "~", "2001:db8::", "a\\ b"]
         {
             for written in [format!("{text} # comment"), format!("\"{text}\""), format!("[ {text} ]")] {
-                let root =
-                    parse_text(&format!("\u{feff}zone:\r\n- id : a\r\n  file: {written}\r\n")).unwrap();
+                let root = parse_text(&format!("zone:\r\n- id : a\r\n  file: {written}\r\n")).unwrap();
                 let [zone] = root.get("zone").unwrap().elements() else { panic!("{written}") };
                 assert_eq!(zone.get("file").unwrap().string_elements(), [text], "{written}");
             }

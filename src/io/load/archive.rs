@@ -4,7 +4,6 @@ use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
-use steerdns_config::text::archives::ArchiveFormat;
 use steerdns_config::text::file_kind::{FileKind, has_mmdb_marker};
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::format_list;
@@ -26,15 +25,13 @@ pub(super) fn extract_database(name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, Da
 
     let bytes = match FileKind::detect(&bytes) {
         None | Some(FileKind::GeoipDatabase) => return Ok(bytes),
-        Some(FileKind::Archive(ArchiveFormat::Gzip)) => {
-            gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?
-        }
-        Some(FileKind::Archive(ArchiveFormat::Tar)) => bytes,
+        Some(FileKind::Gzip) => gunzip(&bytes, MAX_UNPACKED_BYTES).map_err(corrupt_archive)?,
+        Some(FileKind::Tar) => bytes,
         Some(other) => return Err(invalid(format!("the file {}", other.error_message()))),
     };
-    let mut bytes = match ArchiveFormat::detect(&bytes) {
-        Some(ArchiveFormat::Tar) => bytes,
-        None if has_mmdb_marker(&bytes) => return Ok(bytes),
+    let mut bytes = match FileKind::detect(&bytes) {
+        Some(FileKind::Tar) => bytes,
+        _ if has_mmdb_marker(&bytes) => return Ok(bytes),
         _ => return Err(invalid("the gzip file contains neither a database nor a tar archive".into())),
     };
 

@@ -16,7 +16,7 @@ use steerdns_config::document::SpannedValue;
 use steerdns_config::read::FileSystem;
 use steerdns_config::server::GeoipConfig;
 use steerdns_config::tables::csv;
-use steerdns_config::text::archives::ArchiveFormat;
+use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::authority::impact::client_locations::ClientLocations;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::steering::client::overlaps_unroutable;
@@ -177,7 +177,7 @@ impl GeoData {
                 let Some(bytes) = read_source_file(path, file_system, diagnostics) else { continue };
                 (
                     FileChecksum::new(&path.value, &bytes),
-                    ArchiveFormat::detect(&bytes).is_some(),
+                    matches!(FileKind::detect(&bytes), Some(FileKind::Gzip | FileKind::Tar)),
                     extract_database(&name, bytes).and_then(|bytes| GeoDatabase::parse(&name, bytes)),
                 )
             };

@@ -15,7 +15,6 @@ use tar::{Builder, EntryType, Header};
 
 use super::entry_path::EntryPath;
 use super::owner::FileOwnership;
-use steerdns_config::text::archives::ArchiveFormat;
 use steerdns_config::text::file_kind::FileKind;
 use steerdns_core::authority::plan::input::GitCommit;
 use steerdns_core::base::text::encode_hex;
@@ -193,12 +192,10 @@ fn describe_wrong_kind(file: &File) -> Option<String> {
     let mut start = [0; 1024];
     let len = file.read_at(&mut start, 0).ok()?;
     match FileKind::detect(&start[..len])? {
-        FileKind::Archive(ArchiveFormat::Tar) => None,
-        FileKind::Archive(format) => Some(format!(
-            "the file is compressed, but a backup is a plain tar archive; run `{} FILE > backup.tar`, and \
-             restore that file",
-            format.extract_command()
-        )),
+        FileKind::Tar => None,
+        FileKind::Gzip | FileKind::Binary("xz" | "zst" | "bz2") => {
+            Some("the file is compressed, but a backup is a plain tar archive; decompress it first".into())
+        }
         kind => Some(format!("the file {}", kind.error_message())),
     }
 }

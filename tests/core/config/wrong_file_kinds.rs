@@ -9,15 +9,17 @@ const LFS_POINTER: &[u8] =
     b"version https://git-lfs.github.com/spec/v1\noid sha256:50d858e0\nsize 61000000\n";
 
 /// Files of the wrong kind, each with a part of the advice that it must get.
-const WRONG_FILES: [(&[u8], &str); 8] = [
+const WRONG_FILES: [(&[u8], &str); 4] = [
     (LFS_POINTER, "`git lfs pull`"),
     (b"\0\0\0\x02\0\0\0\x01\x6b\x2a\xc4\x04\0\0\0\0", "`named-compilezone -f raw -F text"),
     (b"<!DOCTYPE html>\n<html>\n<title>Sign in</title>\n</html>", "is an HTML or XML page"),
-    (b"{\n  \"message\": \"Not Found\"\n}\n", "is a web server's error message"),
-    (b"PK\x03\x04\x14\0\xff\xff", "`unzip`"),
-    (b"\0GITCRYPT\0\x9c\xff", "`git-crypt unlock`"),
-    (b"$ANSIBLE_VAULT;1.1;AES256\n62313365\n", "`ansible-vault decrypt`"),
-    (b"\x30\x82\0\x04\x30\x82\0\0", "convert it to PEM"),
+    (b"PK\x03\x04\x14\0\xff\xff", "is a binary `.zip` file"),
+];
+/// Files that each parser must reject by itself.
+const UNRECOGNIZED_FILES: [&[u8]; 3] = [
+    b"{\n  \"message\": \"Not Found\"\n}\n",
+    b"\0GITCRYPT\0\x9c\xff",
+    b"$ANSIBLE_VAULT;1.1;AES256\n62313365\n",
 ];
 
 const CLUSTERS: &str = "[check.web]\nkind = \"tcp\"\nport = 443\n\
@@ -64,6 +66,9 @@ fn every_reader_reports_one_error_with_the_fix() {
         ),
     ];
     for (dir, file) in readers {
+        for bytes in UNRECOGNIZED_FILES {
+            assert!(dir.write_file(file, bytes).load().is_err(), "{file}: {}", bytes.escape_ascii());
+        }
         for (bytes, advice) in WRONG_FILES {
             let (_, output) = dir.write_file(file, bytes).load_diagnostics();
             let errors: Vec<&str> = output.lines().filter(|line| line.contains("error: ")).collect();
@@ -82,9 +87,11 @@ fn running_server_can_keep_the_previous_version_of_downloaded_data() {
         (ConfigDir::new("[geoip]\ngeofeeds = [\"own.csv\"]\n"), "own.csv"),
         (ConfigDir::new("[geoip]\ndatabases = [\"City.mmdb\"]\n"), "City.mmdb"),
     ] {
-        let diagnostics = dir.write_file(file, LFS_POINTER).load().unwrap_err();
-        let error = diagnostics.iter().find(|diagnostic| diagnostic.severity == Error).unwrap();
-        assert!(error.external_file.is_some(), "{file}");
+        for bytes in [LFS_POINTER, b"404: Not Found"] {
+            let diagnostics = dir.write_file(file, bytes).load().unwrap_err();
+            let error = diagnostics.iter().find(|diagnostic| diagnostic.severity == Error).unwrap();
+            assert!(error.external_file.is_some(), "{file}");
+        }
     }
 }
 
@@ -95,10 +102,10 @@ fn geofeed_with_valid_lines_inside_a_page_still_loads() {
 }
 
 #[test]
-fn macos_attribute_file_is_recognized() {
+fn macos_attribute_file_is_rejected() {
     ConfigDir::new("")
         .write_file("zones/._example.com.zone", b"\0\x05\x16\x07\0\x02\0\0Mac OS X")
-        .assert_diagnostic(Error, "macOS file attributes");
+        .assert_diagnostic(Error, "._example.com.zone");
 }
 
 #[test]

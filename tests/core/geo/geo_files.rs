@@ -102,7 +102,7 @@ fn database_is_read_directly_from_its_archive() {
         (gzip(&build_tar(&[("Blocks.csv", b"network")])), "no `.mmdb` file"),
         (build_tar(&[("a.mmdb", b"network")]), "`a.mmdb` in the tar archive is truncated"),
         (build_tar(&[("a.mmdb", &database), ("b.mmdb", &database)]), "databases (`a.mmdb` and `b.mmdb`)"),
-        (b"PK\x03\x04....".to_vec(), "is a zip archive: unpack it with `unzip`"),
+        (b"PK\x03\x04....".to_vec(), "is a binary `.zip` file"),
     ] {
         dir.write_file("City.mmdb", download).assert_diagnostic(Error, expected);
         assert!(

@@ -14,7 +14,6 @@ use super::samples::{CLOCK_TOLERANCE, LogSampleSink, SampleRules};
 use super::skipped::{SkipReason, SkippedLines};
 use steerdns_config::tables::rtt_log::srt::{self, SrtListItem};
 use steerdns_config::tables::rtt_log::{LogLineError, LogLineParser, LogParseOptions};
-use steerdns_config::text::archives::ArchiveFormat;
 use steerdns_config::text::file_kind::FileKind;
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::{format_count, format_list};
@@ -64,7 +63,7 @@ struct LogScanner<'a> {
     line_count: usize,
     has_samples: bool,
     /// What the file seems to be instead of a log. Reported only if it has no samples.
-    wrong_kind: Option<&'static str>,
+    wrong_kind: Option<String>,
 }
 
 impl<'i> AccessLogReader<'i> {
@@ -192,8 +191,8 @@ impl LogScanner<'_> {
     /// The log may be compressed with gzip.
     fn scan_file(&mut self, file: impl Read) -> io::Result<()> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, file);
-        match ArchiveFormat::detect(reader.fill_buf()?) {
-            Some(ArchiveFormat::Gzip) => {
+        match FileKind::detect(reader.fill_buf()?) {
+            Some(FileKind::Gzip) => {
                 self.scan_text(&mut BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(reader)))
             }
             _ => self.scan_text(&mut reader),
@@ -207,19 +206,13 @@ impl LogScanner<'_> {
         let head_result = text.by_ref().take(HEAD_BYTES).read_to_end(&mut buffer);
         let head = buffer.strip_prefix(UTF8_BOM).unwrap_or(&buffer);
         self.wrong_kind = match FileKind::detect(&buffer) {
-            Some(FileKind::Archive(format)) => {
-                let message = format!(
-                    "the file is compressed or archived; compress logs once with gzip, or pipe `{} FILE` into `steerdns learn -`",
-                    format.extract_command()
-                );
-                return Err(io::Error::new(ErrorKind::InvalidData, message));
-            }
             Some(kind) if kind.is_text() => Some(kind.error_message()),
             Some(kind) => {
-                let message = format!("the file {}", kind.error_message());
+                let message =
+                    format!("the file {}, and pipe it into `steerdns learn -`", kind.error_message());
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
-            None => describe_json_document(head),
+            None => describe_json_document(head).map(Into::into),
         };
         if let Err(error) = head_result {
             // The last line may end in the middle of a number.
