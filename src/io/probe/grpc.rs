@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::Method;
 use hyper::header::HeaderMap;
+use prost::Message;
 
 use super::ProbeContext;
 use super::error::ProbeError;
@@ -40,6 +41,18 @@ const OK: usize = 0;
 const NOT_FOUND: usize = 5;
 const UNIMPLEMENTED: usize = 12;
 
+#[derive(Message)]
+struct HealthCheckRequest {
+    #[prost(string, tag = "1")]
+    service: String,
+}
+
+#[derive(Message)]
+struct HealthCheckResponse {
+    #[prost(uint64, tag = "1")]
+    status: u64,
+}
+
 /// Succeeds if the node reports SERVING. With TLS, adds the certificate's expiry to `details`.
 pub(super) async fn probe_grpc(
     probe: &ProbeContext<'_>,
@@ -52,7 +65,9 @@ pub(super) async fn probe_grpc(
     let grpc_headers = [("content-type", "application/grpc"), ("te", "trailers")];
     let grpc_headers = grpc_headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     let headers: Vec<_> = grpc_headers.chain(check.resource.headers.iter().cloned()).collect();
-    let body = Bytes::from(frame_message(&encode_request(&check.service)));
+    let body = Bytes::from(frame_message(
+        &HealthCheckRequest { service: check.service.to_string() }.encode_to_vec(),
+    ));
     let request = ProbeRequest { method: Method::POST, path: &check.resource.path, headers: &headers, body };
     let response = connection.send_request(request, &probe.deadline).await?;
     if response.status() != 200 {
@@ -122,64 +137,17 @@ fn validate_grpc_status(status: usize, headers: &HeaderMap, check: &GrpcCheck) -
     Err(ProbeError::at_layer(LAYER, reason))
 }
 
-/// Encodes a gRPC HealthCheckRequest in protobuf. Its field 1 is the service name.
-fn encode_request(service: &str) -> Vec<u8> {
-    if service.is_empty() {
-        return Vec::new();
-    }
-    let mut message = vec![0x0A];
-    let mut length = service.len();
-    while length >= 0x80 {
-        message.push((length & 0x7F) as u8 | 0x80);
-        length >>= 7;
-    }
-    message.push(length as u8);
-    message.extend(service.bytes());
-    message
-}
-
 /// Wraps a message in an uncompressed, length-prefixed gRPC frame.
 fn frame_message(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[0], &length[..], message].concat()
 }
 
-/// Parses the status from a framed HealthCheckResponse: field 1, a varint that defaults to 0. Returns `None`
-/// if the message is malformed.
+/// Parses a framed [`HealthCheckResponse`]. Returns `None` if it is malformed.
 fn parse_serving_status(body: &[u8]) -> Option<u64> {
-    let (head, message) = body.split_first_chunk::<5>()?;
-    let [0, length @ ..] = head else { return None };
-    let mut rest = message.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-    let mut status = 0;
-    while !rest.is_empty() {
-        let key = read_varint(&mut rest)?;
-        match (key >> 3, key & 7) {
-            (1, 0) => status = read_varint(&mut rest)?,
-            (_, 0) => drop(read_varint(&mut rest)?),
-            (_, 1) => rest = rest.get(8..)?,
-            (_, 2) => {
-                let length = usize::try_from(read_varint(&mut rest)?).ok()?;
-                rest = rest.get(length..)?;
-            }
-            (_, 5) => rest = rest.get(4..)?,
-            _ => return None,
-        }
-    }
-    Some(status)
-}
-
-/// Reads a protobuf varint and advances `rest` past it.
-fn read_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut number = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (byte, tail) = rest.split_first()?;
-        *rest = tail;
-        number |= u64::from(byte & 0x7F) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
+    let ([0, length @ ..], message) = body.split_first_chunk::<5>()? else { return None };
+    let message = message.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+    Some(HealthCheckResponse::decode(message).ok()?.status)
 }
 
 #[cfg(test)]
@@ -190,6 +158,7 @@ mod tests {
 
     #[test]
     fn requests_are_encoded_as_protobuf() {
+        let encode_request = |service: &str| HealthCheckRequest { service: service.into() }.encode_to_vec();
         assert_eq!(frame_message(&encode_request("")), [0, 0, 0, 0, 0]);
         assert_eq!(frame_message(&encode_request("a.B")), [0, 0, 0, 0, 5, 0x0A, 3, b'a', b'.', b'B']);
         assert_eq!(encode_request(&"s".repeat(300))[..3], [0x0A, 0xAC, 0x02]);
