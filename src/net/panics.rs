@@ -3,11 +3,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
-use std::fmt::Write;
 use std::panic::{self, PanicHookInfo};
 use std::sync::{Mutex, Once};
 
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::text::encode_hex;
 
 /// How many bytes at the end of a packet are saved while it is handled. They almost always include its OPT
 /// record.
@@ -149,10 +149,7 @@ impl SavedPacket {
         let start = self.len - tail;
         packet[start..].copy_from_slice(&self.tail[..tail]);
         packet[..HEADER_LEN].copy_from_slice(&self.header);
-        packet.iter().fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
+        encode_hex(packet)
     }
 }
 

@@ -32,7 +32,7 @@ pub fn qualify_name(owner: &str) -> String {
 /// Encodes RDATA that is given in zone file syntax, or as hex digits after `0x`.
 pub fn encode_rdata(rtype: &str, data: &str) -> Box<[u8]> {
     if let Some(digits) = data.strip_prefix("0x") {
-        return steerdns_core::dns::dynamic::journal_entry::decode_hex(digits).unwrap();
+        return steerdns_core::base::text::decode_hex(digits).unwrap();
     }
     let records = super::parse_zone(K8S_ORIGIN, &format!("{K8S_ZONE}x {rtype} {data}\n")).records;
     let Record { rdata, .. } = records.into_iter().find(|record| record.owner.label_count() == 4).unwrap();

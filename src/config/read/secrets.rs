@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::text::decode_strictly;
+use steerdns_core::base::text::decode_hex;
 use steerdns_core::dns::wire::cookie::COOKIE_SECRET_LEN;
 use steerdns_core::dns::wire::name::Name;
 
@@ -169,7 +170,7 @@ pub fn parse_bearer_token(bytes: &[u8]) -> Result<String, String> {
 }
 
 fn parse_ascii_word(bytes: &[u8], max_bytes: usize) -> Result<String, String> {
-    match parse_single_line(bytes)? {
+    match &*parse_single_line(bytes)? {
         "" => Err("contains no key".into()),
         key if key.len() > max_bytes => Err(format!("contains more than {max_bytes} characters")),
         key if !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -199,16 +200,7 @@ fn parse_single_line(bytes: &[u8]) -> Result<String, String> {
 }
 
 fn decode_hex_secret(digits: &str) -> Option<[u8; COOKIE_SECRET_LEN]> {
-    let digits = digits.as_bytes();
-    let mut bytes = [0; COOKIE_SECRET_LEN];
-    if digits.len() != COOKIE_SECRET_LEN * 2 {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let digit = |digit: u8| char::from(digit).to_digit(16);
-        *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
-    }
-    Some(bytes)
+    (*decode_hex(digits)?).try_into().ok()
 }
 
 #[cfg(test)]

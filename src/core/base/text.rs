@@ -74,8 +74,12 @@ pub fn to_single_line(text: &str, max_chars: usize) -> String {
 
 /// Encodes `bytes` as lowercase hex without separators.
 pub fn encode_hex(bytes: impl AsRef<[u8]>) -> String {
-    let nibbles = bytes.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    nibbles.map(|nibble| char::from(b"0123456789abcdef"[usize::from(nibble)])).collect()
+    data_encoding::HEXLOWER.encode(bytes.as_ref())
+}
+
+/// Accepts either letter case.
+pub fn decode_hex(hex: &str) -> Option<Box<[u8]>> {
+    data_encoding::HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok().map(Into::into)
 }
 
 #[cfg(test)]

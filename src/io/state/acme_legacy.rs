@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde::Deserialize;
 
 use super::{read_json, time_until};
-use steerdns_core::dns::dynamic::journal_entry::decode_hex;
+use steerdns_core::base::text::decode_hex;
 use steerdns_core::dns::wire::name::Name;
 
 pub(crate) const LEGACY_CHALLENGES_FILE: &str = "challenges.json";

@@ -110,7 +110,7 @@ pub fn format_public_key_file(origin: &Name, key: &PublicKey) -> String {
 pub fn format_ds_record(origin: &Name, key: &PublicKey, digest: DsDigest) -> String {
     let rdata = key.ds_rdata(origin, digest);
     let (header, hash) = rdata.split_at(4);
-    let hex = hash.iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02X}"));
+    let hex = data_encoding::HEXUPPER.encode(hash);
     format!("{origin} IN DS {} {} {} {hex}", key.key_tag(), header[2], header[3])
 }
 

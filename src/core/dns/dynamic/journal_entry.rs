@@ -18,8 +18,10 @@ use serde::{Deserialize, Serialize};
 use super::delta::JournalDelta;
 use super::dots::{Dot, EncodedDot, EncodedDots};
 use super::rrset::{RrsetEntry, RrsetEntryKind};
-use super::rrset_write::{ChallengeLease, ChangeAuthor, RrsetKey, RrsetWrite, RrsetWriter};
-use crate::base::text::encode_hex;
+use super::rrset_write::{
+    ChallengeLease, ChangeAuthor, RRSET_BYTES_MAX, RRSET_RECORDS_MAX, RrsetKey, RrsetWrite, RrsetWriter,
+};
+use crate::base::text::{decode_hex, encode_hex};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
 
@@ -234,14 +236,6 @@ fn to_json_line(line: &impl Serialize) -> String {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-pub fn decode_hex(hex: &str) -> Option<Box<[u8]>> {
-    let decode_byte = |pair: &[u8]| {
-        let [high, low] = <[u8; 2]>::try_from(pair).ok()?.map(|digit| char::from(digit).to_digit(16));
-        Some((high? << 4 | low?) as u8)
-    };
-    hex.as_bytes().chunks(2).map(decode_byte).collect()
 }
 
 #[cfg(test)]

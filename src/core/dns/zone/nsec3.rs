@@ -28,14 +28,8 @@ fn wildcard_under(name: &[u8]) -> Vec<u8> {
 /// Encodes an NSEC3 hash as the first label of its record's owner name: Base32 with the extended hex alphabet
 /// and no padding (RFC 4648 §7).
 fn encode_label(hash: &Nsec3Hash) -> [u8; 32] {
-    const ALPHABET: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
     let mut label = [0; 32];
-    for (input, output) in hash.chunks_exact(5).zip(label.chunks_exact_mut(8)) {
-        let bits = input.iter().fold(0u64, |bits, byte| bits << 8 | u64::from(*byte));
-        for (index, letter) in output.iter_mut().enumerate() {
-            *letter = ALPHABET[(bits >> (35 - 5 * index)) as usize & 31];
-        }
-    }
+    data_encoding::BASE32_DNSSEC.encode_mut(hash, &mut label);
     label
 }
 
