@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use toml::de::{DeTable, DeValue, Error};
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
 
 use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::schema::is_secret_key;
@@ -105,39 +107,14 @@ fn find_unclosed_list_for_error(
 /// Returns the offset of the last unclosed `[`, ignoring brackets in strings and comments.
 fn find_last_open_bracket(text: &str) -> Option<usize> {
     let mut open = Vec::new();
-    let mut offset = 0;
-    while let Some(byte) = text.as_bytes().get(offset) {
-        offset += match byte {
-            b'"' | b'\'' | b'#' => string_or_comment_len(&text.as_bytes()[offset..]),
-            b'[' => {
-                open.push(offset);
-                1
-            }
-            b']' => {
-                open.pop();
-                1
-            }
-            _ => 1,
-        };
+    for token in Source::new(text).lex() {
+        match token.kind() {
+            TokenKind::LeftSquareBracket => open.push(token.span().start()),
+            TokenKind::RightSquareBracket => _ = open.pop(),
+            _ => {}
+        }
     }
     open.pop()
-}
-
-/// Returns the length in bytes of the TOML string or comment at the start of `text`. An unterminated
-/// single-line string ends at the end of its line.
-fn string_or_comment_len(text: &[u8]) -> usize {
-    let quote = text[0];
-    let end: &[u8] = match text {
-        [b'#', ..] => b"\n",
-        [first, second, third, ..] if first == second && second == third => &text[..3],
-        _ => &text[..1],
-    };
-    let mut offset = end.len();
-    while offset < text.len() && !text[offset..].starts_with(end) && (end.len() == 3 || text[offset] != b'\n')
-    {
-        offset += if quote == b'"' && text[offset] == b'\\' { 2 } else { 1 };
-    }
-    (offset + end.len()).min(text.len())
 }
 
 /// Returns the unquoted IP address around `offset`, which the TOML parser treats as a number or a time.
@@ -165,23 +142,11 @@ fn find_unquoted_value(line: &str) -> Option<&str> {
 
 /// Skips strings and comments, and control characters, which the TOML parser reports itself.
 fn find_invisible_char(line: &str) -> Option<(char, ConfusableChar)> {
-    let mut offset = 0;
-    while let Some(character) = line.get(offset..)?.chars().next() {
-        let lookalike = ConfusableChar::classify(character)
-            .filter(|lookalike| lookalike.is_invisible() && !character.is_control());
-        // A byte order mark is allowed at the start of the file.
-        if let Some(lookalike) = lookalike
-            && (offset > 0 || character != '\u{feff}')
-        {
-            return Some((character, lookalike));
-        }
-        offset += if "\"'#".contains(character) {
-            string_or_comment_len(&line.as_bytes()[offset..])
-        } else {
-            character.len_utf8()
-        };
-    }
-    None
+    let atoms = Source::new(line).lex().filter(|token| token.kind() == TokenKind::Atom);
+    let characters = atoms.flat_map(|token| line[token.span().start()..token.span().end()].chars());
+    characters.filter(|character| !character.is_control()).find_map(|character| {
+        Some((character, ConfusableChar::classify(character).filter(|lookalike| lookalike.is_invisible())?))
+    })
 }
 
 /// Returns the part of `value` that is safe to show in a hint: `…` if its key is unknown, or if the key, an
