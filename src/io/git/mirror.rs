@@ -18,6 +18,8 @@ use std::os::unix::fs::{MetadataExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use walkdir::WalkDir;
+
 use super::command::{GitCommand, GitError, GitLimits, GitUser};
 use crate::private_dir;
 use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
@@ -341,32 +343,30 @@ impl GitMirror {
 
 /// Recursively deletes git's stale lock files under `directory`.
 fn remove_stale_locks(directory: &Path, now: SystemTime) {
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+    for entry in
+        WalkDir::new(directory).into_iter().filter_entry(|entry| entry.file_name() != "objects").flatten()
+    {
         let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
         // A lock from the future was left before the clock was set back.
         let age =
             metadata.modified().map(|time| now.duration_since(time).unwrap_or_else(|ahead| ahead.duration()));
-        if metadata.is_dir() && path.file_name().is_some_and(|name| name != "objects") {
-            remove_stale_locks(&path, now);
-        } else if path.extension().is_some_and(|extension| extension == "lock")
+        if path.extension().is_some_and(|extension| extension == "lock")
             && age.is_ok_and(|age| age > MAX_LOCK_AGE)
         {
-            let _ = fs::remove_file(&path);
+            let _ = fs::remove_file(path);
         }
     }
 }
 
 /// Flushes a directory and everything under it to disk.
 fn sync_recursively(directory: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
+    for entry in WalkDir::new(directory).contents_first(true) {
         let entry = entry?;
-        match entry.file_type()? {
-            kind if kind.is_dir() => sync_recursively(&entry.path())?,
-            kind if kind.is_file() => File::open(entry.path())?.sync_all()?,
-            _ => {}
+        if entry.file_type().is_dir() || entry.file_type().is_file() {
+            File::open(entry.path())?.sync_all()?;
         }
     }
-    sync_directory(directory)
+    Ok(())
 }
 
 /// Flushes a directory's entries to disk.

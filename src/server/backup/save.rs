@@ -162,22 +162,13 @@ impl FileCollector {
 /// but not to directories.
 fn list_files_recursively(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    let mut pending = vec![directory.to_owned()];
-    while let Some(directory) = pending.pop() {
-        let entries = match fs::read_dir(&directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries?,
-        };
-        for entry in entries {
-            let entry = entry?;
-            let path = entry.path();
-            if entry.file_type()?.is_dir() {
-                pending.push(path);
-            } else if path.is_file() {
-                found.push(path);
-            }
+    for entry in walkdir::WalkDir::new(directory).min_depth(1) {
+        match entry {
+            Err(error) if error.io_error().is_some_and(|error| error.kind() == io::ErrorKind::NotFound) => {}
+            entry => found.push(entry?.into_path()),
         }
     }
+    found.retain(|path| path.is_file());
     Ok(found)
 }
 
