@@ -14,7 +14,7 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 
 use super::journal_mark::JournalMark;
-use super::{MAX_FILE_BYTES, create_private_file, read_json, write_json};
+use super::{MAX_FILE_BYTES, create_private_file, read_json, replace_file, write_json};
 use crate::private_dir;
 use steerdns_core::dns::dynamic::delta::JournalDelta;
 use steerdns_core::dns::dynamic::dots::EncodedDot;
@@ -301,9 +301,7 @@ pub fn rewrite_journal(
     deltas: &[&JournalDelta],
 ) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
-    let temp_path = directory.join(format!("{JOURNAL_FILE}.new"));
-    let write = || {
-        let file = create_private_file(&temp_path)?;
+    replace_file(&directory.join(JOURNAL_FILE), create_private_file, |file| {
         let header = JournalHeader {
             version: JOURNAL_VERSION,
             before: 0,
@@ -319,13 +317,8 @@ pub fn rewrite_journal(
             mark.add_line(line.as_bytes());
             file.write_all(line.as_bytes())?;
         }
-        let mut file = file.into_inner()?;
-        mark.write(&mut file)?;
-        file.sync_all()?;
-        fs::rename(&temp_path, directory.join(JOURNAL_FILE))
-    };
-    write().inspect_err(|_| _ = fs::remove_file(&temp_path))?;
-    File::open(directory)?.sync_all()
+        mark.write(file.into_inner()?)
+    })
 }
 
 /// Hard-links the legacy journal under another name to allow a downgrade. Returns that name.

@@ -189,17 +189,28 @@ fn write_atomically_with_mtime(
     mtime: Option<SystemTime>,
 ) -> io::Result<()> {
     private_dir::create_private_dir(directory)?;
-    let path = directory.join(name);
-    let temp_path = directory.join(format!("{name}.new"));
-    let mut file = create_private_file(&temp_path)?;
-    file.write_all(bytes)?;
-    if let Some(mtime) = mtime {
-        file.set_modified(mtime)?;
-    }
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&temp_path, &path)?;
-    File::open(directory)?.sync_all()
+    replace_file(&directory.join(name), create_private_file, |file| {
+        file.write_all(bytes)?;
+        mtime.map_or(Ok(()), |mtime| file.set_modified(mtime))
+    })
+}
+
+/// Atomically replaces the file at `path`, and syncs it to disk. `create` gets a fixed temporary name, because random
+/// ones would pile up after crashes.
+pub fn replace_file(
+    path: &Path,
+    create: impl FnOnce(&Path) -> io::Result<File>,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".new");
+
+    let mut file = create(temp_path.as_ref())?;
+    let result = write(&mut file).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temp_path, path));
+    result.inspect_err(|_| _ = fs::remove_file(&temp_path))?;
+
+    // A user may be allowed to write to a directory, but not to open it.
+    File::open(path.with_file_name(".")).map_or(Ok(()), |directory| directory.sync_all())
 }
 
 /// Creates or truncates a file. A new file is readable only by the server's user.

@@ -117,11 +117,7 @@ impl SeriesFile {
             changes.len()
         } else {
             let bytes = [HEADER, encode_records(store, 0).as_slice()].concat();
-            if let Err(error) = write_atomically(&self.directory, SERIES_FILE, &bytes) {
-                // On a full disk, the partial copy would take the space that more important files need.
-                let _ = fs::remove_file(self.directory.join(format!("{SERIES_FILE}.new")));
-                return Err(error);
-            }
+            write_atomically(&self.directory, SERIES_FILE, &bytes)?;
             self.valid_len = bytes.len();
             self.compact_len = bytes.len();
             bytes.len()

@@ -187,11 +187,10 @@ pub(super) fn write_backup(
     let Some(output) = output else {
         return archive::write_archive(manifest, &files, &mut io::stdout().lock());
     };
-    let temp_path = super::append_suffix(output, ".new");
-    let _ = fs::remove_file(&temp_path);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temp_path)?;
-    let result = archive::write_archive(manifest, &files, &mut file)
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&temp_path, output));
-    result.inspect_err(|_| _ = fs::remove_file(&temp_path))
+    // Another user may have left a file or a symlink under the temporary name.
+    let create = |path: &Path| {
+        let _ = fs::remove_file(path);
+        File::options().write(true).create_new(true).mode(0o600).open(path)
+    };
+    state::replace_file(output, create, |file| archive::write_archive(manifest, &files, file))
 }
