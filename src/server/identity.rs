@@ -11,17 +11,14 @@ use steerdns_io::fleet::credentials::FleetCredentials;
 use steerdns_io::load::disk::read_file;
 use steerdns_io::state;
 
-/// Files that contain the hostname on Linux. The first is hidden from some services.
-const HOSTNAME_PATHS: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
-
 /// Returns this server's name in its fleet: the configured one, or else the first label of the hostname, in
 /// lowercase. The `HOSTNAME` environment variable, which container runtimes set, takes precedence over the
 /// system's hostname.
 pub(crate) fn member_name(settings: &FleetConfig) -> Arc<str> {
     settings.name.clone().unwrap_or_else(|| {
         let from_env = std::env::var("HOSTNAME").ok().filter(|hostname| !hostname.is_empty());
-        let from_system = || HOSTNAME_PATHS.iter().find_map(|path| std::fs::read_to_string(path).ok());
-        let hostname = from_env.or_else(from_system).unwrap_or_default();
+        let hostname =
+            from_env.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into());
         hostname.trim().split('.').next().unwrap_or_default().to_ascii_lowercase().into()
     })
 }

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use steerdns_config::text::duration;
+use unicode_width::UnicodeWidthStr;
 
 /// The cell values that are colored, each with its SGR color code.
 const CELL_COLORS: [(&str, &str); 7] = [
@@ -26,14 +27,17 @@ pub(crate) fn is_color_enabled() -> bool {
 pub(crate) fn format_table(rows: &[Vec<String>], use_color: bool) -> Vec<String> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
-        let cells = rows.iter().filter(|row| row.len() > column + 1).map(|row| row[column].chars().count());
+        let cells = rows
+            .iter()
+            .filter(|row| row.len() > column + 1)
+            .map(|row| row[column].replace(char::is_control, " ").width());
         cells.max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| {
             let plain = cell.replace(char::is_control, " ");
-            let padding = " ".repeat(width.saturating_sub(plain.chars().count()));
+            let padding = " ".repeat(width.saturating_sub(plain.width()));
             let color = CELL_COLORS.iter().find(|(value, _)| use_color && *value == plain);
             color
                 .map_or(format!("{plain}{padding}"), |(_, sgr)| format!("\x1b[{sgr}m{plain}\x1b[0m{padding}"))

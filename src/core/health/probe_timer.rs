@@ -40,6 +40,7 @@ use super::stalls::LONG_STALL;
 use super::state_machine::{VerdictTracker, VerdictTransition};
 use super::target::TargetKey;
 use super::verdict::{FailureCause, MEDIA_TIMEOUT_HINT, ProbeResult, TimedProbeResult, Verdict};
+use crate::steering::slots::splitmix64;
 
 /// A target's first probe starts within this time, regardless of its interval.
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);
@@ -568,17 +569,14 @@ fn hash_to_offset(hash: u64, span: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos - nanos % START_GRID.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns a stable hash (FNV-1a, mixed as in splitmix64), used to spread probes over the check's interval.
+/// Returns a stable hash (FNV-1a, mixed), used to spread probes over the check's interval.
 fn hash_target_key(key: &TargetKey) -> u64 {
     let address = key.address.to_string();
     let parts = [&*key.cluster, &*key.node, &address, &*key.check];
     let bytes = parts.iter().flat_map(|part| part.bytes().chain([0]));
-    let mut hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+    splitmix64(bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
+    }))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Each recipient has its own delivery task. If one mailbox is rejected or full, the others still get the
 //! email, and none gets it twice.
 
-use std::fs;
 use std::time::Duration;
 
 use lettre::message::{Mailbox, SinglePart};
@@ -53,13 +52,9 @@ async fn connect_and_authenticate(config: &EmailConfig) -> Result<AsyncSmtpConne
     Ok(connection)
 }
 
-/// Files that contain the hostname on Linux. The first is hidden from some services.
-const HOSTNAME_PATHS: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
-
 /// Returns the name that this machine sends in EHLO (RFC 5321 §4.1.1.1).
 fn local_ehlo_name(config: &EmailConfig) -> ClientId {
-    let host = HOSTNAME_PATHS.iter().find_map(|path| fs::read_to_string(path).ok());
-    choose_ehlo_name(host.as_deref().unwrap_or_default().trim(), &config.from)
+    choose_ehlo_name(&rustix::system::uname().nodename().to_string_lossy(), &config.from)
 }
 
 /// Returns `host` if it is fully qualified, or else the domain of the sender `from`. Large relays reject

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write as _};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -237,7 +236,7 @@ impl JournalReplay {
 }
 
 pub fn random_replica_seed() -> u64 {
-    getrandom::u64().unwrap_or_else(|_| RandomState::new().hash_one(std::time::SystemTime::now()))
+    getrandom::u64().expect("the operating system should provide random numbers")
 }
 
 /// Returns a string that distinguishes a file from its copies: its inode number and creation time, where the

@@ -8,6 +8,7 @@ use std::{fmt, io};
 use nix::unistd::{Gid, Group, Uid, User, initgroups, setgid, setgroups, setuid};
 use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
+use rustix::thread::{CapabilitySet, capabilities};
 
 use crate::error::StartError;
 use steerdns_config::diagnostic::{Diagnostic, render};
@@ -55,11 +56,8 @@ pub(crate) fn log_security_warnings(config: &server::ServerConfig) {
 /// Returns whether the process has capabilities beyond binding ports and opening raw sockets, which are all
 /// that a hardened container grants.
 fn has_broad_capabilities() -> bool {
-    const BIND_SERVICE_AND_RAW: u64 = 1 << 10 | 1 << 13;
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let effective = effective.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    effective.is_none_or(|mask| mask & !BIND_SERVICE_AND_RAW != 0)
+    let harmless = CapabilitySet::NET_BIND_SERVICE | CapabilitySet::NET_RAW;
+    !capabilities(None).is_ok_and(|sets| harmless.contains(sets.effective))
 }
 
 /// Permanently switches all threads to the given user, and gives that user ownership of the state directory
