@@ -1,7 +1,7 @@
 //! Summarizes the rows of an RTT table that have [`PathTrouble`], which are one for each location, by network path.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
@@ -96,24 +96,28 @@ pub fn remove_trouble(rows: &mut Vec<RttRow>) {
     rows.iter_mut().for_each(|row| row.trouble = None);
 }
 
-/// Gives `rows` the trouble of a `newer` table, but not its usual RTTs. A slow path that `rows` lacks comes with the
-/// other paths of its clients, because a cluster without a row never overtakes one that has a row.
+/// Gives `rows` the trouble of a `newer` table, but not its usual RTTs. A slow path that `rows` lacks counts only if it is
+/// usually its clients' best. It then comes with their other paths, because a cluster without a row never overtakes one with a row.
 pub fn replace_trouble(rows: &mut Vec<RttRow>, newer: &[RttRow]) {
     remove_trouble(rows);
 
     let clients = |row: &RttRow| (row.source.to_string(), row.country_filter);
     let known: HashMap<_, usize> =
         rows.iter().enumerate().map(|(index, row)| ((clients(row), row.cluster), index)).collect();
-    let is_new_slow_path = |row: &&RttRow| {
-        matches!(row.trouble, Some(PathTrouble::Slow { .. }))
-            && !known.contains_key(&(clients(row), row.cluster))
-    };
-    let slowed: HashSet<_> = newer.iter().filter(is_new_slow_path).map(clients).collect();
+
+    let mut best: HashMap<_, &RttRow> = HashMap::new();
+    for row in newer.iter().filter(|row| row.trouble != Some(PathTrouble::Blocked)) {
+        let best = best.entry(clients(row)).or_insert(row);
+        if row.ms < best.ms {
+            *best = row;
+        }
+    }
+    best.retain(|_, row| row.trouble.is_some() && !known.contains_key(&(clients(row), row.cluster)));
 
     for row in newer {
         match known.get(&(clients(row), row.cluster)) {
             Some(index) => rows[*index].trouble = row.trouble,
-            None if row.trouble.is_some() || slowed.contains(&clients(row)) => {
+            None if row.trouble == Some(PathTrouble::Blocked) || best.contains_key(&clients(row)) => {
                 rows.push(RttRow { is_temporary: true, ..*row });
             }
             None => {}
@@ -171,6 +175,24 @@ fn is_explained_by_country(
         Some(PathTrouble::Blocked) => true,
         Some(PathTrouble::Slow { added_ms }) => {
             path.trouble < PathTrouble::Slow { added_ms: added_ms.saturating_add(PATH_CHANGE_MS as u32) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_back_table_supplies_usual_rtts_only_if_the_best_path_is_slow() {
+        let source = RttSource::Asn(64_500);
+        for (slow, expected) in [(0, 3), (2, 0)] {
+            let mut newer = [0, 1, 2].map(|id| RttRow::new(source, ClusterId(id), 30.0 + f64::from(id)));
+            newer[slow].trouble = Some(PathTrouble::Slow { added_ms: 200 });
+
+            let mut rows = Vec::new();
+            replace_trouble(&mut rows, &newer);
+            assert_eq!(rows.len(), expected, "{slow}");
         }
     }
 }
