@@ -217,7 +217,7 @@ fn render_strip(
         // The step in progress shows its worst state, which may be over.
         if steps.end == axis.steps && *state > current.max(StripState::Up) {
             return format!(
-                "{label} after {}, but not any more",
+                "{label} from {}, but not any more",
                 axis.format_time(axis.secs_at(steps.start))
             );
         }
