@@ -15,6 +15,7 @@ use steerdns_core::observability::alert::delivery::receiver::AlertingConfig;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::LoadedConfig;
+use steerdns_io::notifier::SenderName;
 
 /// The data that alerting and eviction need in addition to the snapshot.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +25,7 @@ pub(crate) struct AlertInputs {
     pub(crate) eviction_hooks: Vec<Arc<EvictionHook>>,
     /// The configured GeoIP databases, with their build dates.
     pub(crate) databases: Vec<DatabaseBuildDate>,
-    pub(crate) server_name: Arc<str>,
+    pub(crate) server_name: SenderName,
     /// The last rejected reload, unless a successful one followed.
     pub(crate) rejected_reload: Option<ConfigErrorSummary>,
     /// GeoIP databases, geofeeds and RTT tables that are unusable. Their last good versions are used instead.

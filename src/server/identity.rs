@@ -9,6 +9,7 @@ use steerdns_config::text::file_kind::FileKind;
 use steerdns_config::text::wording::invalid_key_reason;
 use steerdns_io::fleet::credentials::FleetCredentials;
 use steerdns_io::load::disk::read_file;
+use steerdns_io::notifier::SenderName;
 use steerdns_io::state;
 
 /// Returns this server's name in its fleet: the configured one, or else the first label of the hostname, in
@@ -24,11 +25,15 @@ pub(crate) fn member_name(settings: &FleetConfig) -> Arc<str> {
 }
 
 /// Returns this server's name in alerts: its `nsid`, or else its name in its fleet.
-pub fn alert_server_name(config: &ServerConfig) -> Arc<str> {
-    match (&config.nsid, &config.fleet) {
-        (None, Some(fleet)) => member_name(&fleet.value),
-        _ => config.name(),
-    }
+pub fn alert_server_name(config: &ServerConfig) -> SenderName {
+    let (None, Some(fleet)) = (&config.nsid, &config.fleet) else {
+        return SenderName { display: config.name(), key_prefix: config.name() };
+    };
+
+    // Stored incidents must resolve under their keys, which have the fleet name only with a shared CA key.
+    let display = member_name(&fleet.value);
+    let key_prefix = if fleet.value.ca_key_file.is_some() { Arc::clone(&display) } else { config.name() };
+    SenderName { display, key_prefix }
 }
 
 /// With a shared CA key, issues and saves the credentials if necessary. An error says how to fix missing or

@@ -176,8 +176,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn resolution_is_resent_for_five_minutes_after_it_is_accepted() {
         let receiver = AlertReceiver::unfiltered(DeliveryMethod::Alertmanager(WebhookEndpoint::localhost()));
-        let destination =
-            NotifyDestination { receiver: Arc::new(receiver), recipient: None, server_name: "test".into() };
+        let destination = NotifyDestination {
+            receiver: Arc::new(receiver),
+            recipient: None,
+            server_name: crate::notifier::SenderName { display: "test".into(), key_prefix: "test".into() },
+        };
         let (firing_tx, firing) = watch::channel(Arc::new(vec![node_down_alert("sin-1")]));
         let received = RefCell::new(Vec::new());
         // Alertmanager accepts the first report, is down for an hour, then recovers.

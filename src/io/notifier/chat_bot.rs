@@ -100,7 +100,7 @@ mod tests {
             secret: secret.map(|secret| SecretString(secret.into())),
             mentions: mentions.iter().map(|mention| (*mention).to_owned()).collect(),
         };
-        let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+        let context = MessageContext { server: "ns1", key_prefix: "ns1", runbook: &RunbookLink::default() };
         let (path, body) = build_request(
             &bot,
             &SecretString("/send?t=T".into()),

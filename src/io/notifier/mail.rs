@@ -247,7 +247,7 @@ mod tests {
             &config,
             "ana@example.com",
             &Notification { summary: summary.into(), ..fired },
-            MessageContext { server: "test", runbook: &Default::default() },
+            MessageContext { server: "test", key_prefix: "test", runbook: &Default::default() },
         )
         .unwrap()
     }

@@ -95,19 +95,27 @@ pub enum DeliveryPayload<'a> {
 /// Called after each delivery attempt with its payload and result.
 pub type DeliveryCallback = Arc<dyn Fn(DeliveryPayload<'_>, &Result<(), DeliveryError>) + Send + Sync>;
 
+/// What notifications call this server.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SenderName {
+    pub display: Arc<str>,
+    /// See [`MessageContext::key_prefix`].
+    pub key_prefix: Arc<str>,
+}
+
 /// One destination for notifications: a receiver, or a single recipient of an email receiver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NotifyDestination {
     pub receiver: Arc<AlertReceiver>,
     /// For email, one of the receiver's recipient addresses.
     pub recipient: Option<Arc<str>>,
-    pub server_name: Arc<str>,
+    pub server_name: SenderName,
 }
 
 impl NotifyDestination {
     /// Email has one destination per recipient, because recipients fail independently; all other receivers
     /// have one.
-    pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &Arc<str>) -> Vec<NotifyDestination> {
+    pub fn for_receiver(receiver: &Arc<AlertReceiver>, server_name: &SenderName) -> Vec<NotifyDestination> {
         let recipients = match &receiver.delivery {
             DeliveryMethod::Email(mail) => mail.to.iter().map(|to| Some(to.as_str().into())).collect(),
             DeliveryMethod::Webhook(..)
@@ -118,7 +126,7 @@ impl NotifyDestination {
         let make_destination = |recipient| NotifyDestination {
             receiver: Arc::clone(receiver),
             recipient,
-            server_name: Arc::clone(server_name),
+            server_name: server_name.clone(),
         };
         recipients.into_iter().map(make_destination).collect()
     }
@@ -132,7 +140,8 @@ impl NotifyDestination {
     }
 
     fn message_context(&self) -> MessageContext<'_> {
-        MessageContext { server: &self.server_name, runbook: &self.receiver.runbook }
+        let SenderName { display, key_prefix } = &self.server_name;
+        MessageContext { server: display, key_prefix, runbook: &self.receiver.runbook }
     }
 }
 
@@ -462,8 +471,11 @@ mod tests {
     async fn shortened_messages_count_against_the_rate_limit() {
         let bot = ChatBotConfig { platform: ChatPlatform::DingTalk, secret: None, mentions: Vec::new() };
         let receiver = AlertReceiver::unfiltered(DeliveryMethod::ChatBot(WebhookEndpoint::localhost(), bot));
-        let destination =
-            NotifyDestination { receiver: Arc::new(receiver), recipient: None, server_name: "test".into() };
+        let destination = NotifyDestination {
+            receiver: Arc::new(receiver),
+            recipient: None,
+            server_name: SenderName::default(),
+        };
         let [fired, _] = message::test_notifications(Duration::ZERO);
         let long = Notification { summary: "x".repeat(200), ..fired };
         let limiter = DeliveryRateLimiter::default();

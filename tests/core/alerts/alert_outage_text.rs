@@ -57,7 +57,7 @@ fn start_with_failures(fails: fn(&str, bool) -> bool) -> SimServer {
 
 #[test]
 fn cluster_outage_is_stated_once() {
-    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let context = MessageContext { server: "ns1", key_prefix: "ns1", runbook: &RunbookLink::default() };
     let outage = "cluster sin is down for IPv4 and IPv6: 0/1 nodes healthy (health checks \"ingest\", \"play\", \
                   connect: refused); traffic has failed over to fra";
     let [fired, resolved] = notify(|_, _| true);
@@ -90,7 +90,7 @@ fn next_message(sim: &mut SimServer, manager: &mut AlertManager) -> String {
 
 /// Returns the chat message of the next notification.
 fn next_message_of_kind(sim: &mut SimServer, manager: &mut AlertManager, kind: AlertKind) -> String {
-    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let context = MessageContext { server: "ns1", key_prefix: "ns1", runbook: &RunbookLink::default() };
     let notification = (0..200).find_map(|_| {
         sim.advance(Duration::from_secs(1));
         let now = Duration::from_secs(1_800_000_000) + sim.uptime();
@@ -179,7 +179,7 @@ fn overrides_are_no_recovery_for_nodes_clusters_or_services() {
 
 #[test]
 fn drill_is_recognized_by_its_field_or_by_the_summary_of_an_earlier_release() {
-    let context = MessageContext { server: "ns1", runbook: &RunbookLink::default() };
+    let context = MessageContext { server: "ns1", key_prefix: "ns1", runbook: &RunbookLink::default() };
     let text = "this is a drill: down";
     for (summary, is_drill, expected) in
         [("down", Some(true), true), (text, Some(false), false), (text, None, true), ("down", None, false)]

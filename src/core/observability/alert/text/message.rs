@@ -61,6 +61,8 @@ const ALERTMANAGER_TIMEOUT: Duration = Duration::from_secs(240);
 #[derive(Clone, Copy, Debug)]
 pub struct MessageContext<'a> {
     pub server: &'a str,
+    /// Starts the key of an incident that no other nameserver shares.
+    pub key_prefix: &'a str,
     pub runbook: &'a RunbookLink,
 }
 
@@ -68,7 +70,7 @@ pub struct MessageContext<'a> {
 pub fn placeholder_value(
     name: &str,
     notification: &Notification,
-    MessageContext { server, runbook }: MessageContext<'_>,
+    MessageContext { server, key_prefix, runbook }: MessageContext<'_>,
     token: Option<&SecretString>,
 ) -> Option<String> {
     let text = |text: &str| Some(text.to_owned());
@@ -81,7 +83,7 @@ pub fn placeholder_value(
         "severity" => text(notification.kind.severity().name()),
         "alert" => text(notification.kind.name()),
         "key" => {
-            let local_key = || format!("{server}/{}", notification.group.name);
+            let local_key = || format!("{key_prefix}/{}", notification.group.name);
             Some(notification.incident.as_ref().map_or_else(local_key, ToString::to_string))
         }
         "scope" => {
@@ -212,7 +214,7 @@ pub fn format_bot_message(
     context: MessageContext<'_>,
     max_bytes: usize,
 ) -> String {
-    let MessageContext { server, runbook } = context;
+    let MessageContext { server, runbook, .. } = context;
     let severity = severity_label(notification);
     let page = runbook.link_for(notification.kind);
     let mut listed = merge_outages(notification);
@@ -240,7 +242,7 @@ pub fn shorten_notification(notification: &Notification) -> Option<Notification>
 /// Returns the subject and the body.
 pub fn format_email(
     notification: &Notification,
-    MessageContext { server, runbook }: MessageContext<'_>,
+    MessageContext { server, runbook, .. }: MessageContext<'_>,
 ) -> (String, String) {
     let notification = &merge_outages(notification);
     let subject = format!("[steerdns {server}] {}{}", severity_label(notification), notification.summary);
@@ -268,7 +270,7 @@ pub fn to_alertmanager_json(
     resolved_at: Option<Duration>,
     now: Duration,
 ) -> Value {
-    let MessageContext { server, runbook } = context;
+    let MessageContext { server, runbook, .. } = context;
     let kind = alert.identity.kind;
     let mut labels = serde_json::Map::new();
     let mut label = |name: &str, value: &str| labels.insert(name.to_owned(), value.into());
@@ -364,7 +366,7 @@ mod tests {
     }
 
     fn ns1_context() -> MessageContext<'static> {
-        MessageContext { server: "ns1", runbook: Box::leak(Box::default()) }
+        MessageContext { server: "ns1", key_prefix: "ns1", runbook: Box::leak(Box::default()) }
     }
 
     fn render_body(body: &str, notification: &Notification) -> Value {

@@ -216,10 +216,7 @@ fn render_strip(
         let label = state.appearance().0;
         // The step in progress shows its worst state, which may be over.
         if steps.end == axis.steps && *state > current.max(StripState::Up) {
-            return format!(
-                "{label} from {}, but not any more",
-                axis.format_time(axis.secs_at(steps.start))
-            );
+            return format!("{label} from {}, but not any more", axis.format_time(axis.secs_at(steps.start)));
         }
         format!("{label} from {}", axis.format_period(steps))
     };
