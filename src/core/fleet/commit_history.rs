@@ -86,8 +86,10 @@ impl GitSyncState {
     }
 
     /// Returns whether a resume may apply `id`, the newest commit that was fetched before the repository became unreachable.
-    pub fn may_resume_with_cached(&self, id: &Arc<str>) -> bool {
-        !self.rolled_back.contains(id) && (*id == self.active_commit || !self.good_commits.contains(id))
+    /// Unless it follows every commit that was rolled back, one of those may still be the branch's newest.
+    pub fn may_resume_with_cached(&self, id: &Arc<str>, is_descendant: impl Fn(&str, &str) -> bool) -> bool {
+        self.rolled_back.iter().all(|undone| undone != id && is_descendant(id, undone))
+            && (*id == self.active_commit || !self.good_commits.contains(id))
     }
 
     /// Returns whether the server is pinned, or would be if it had not missed the rollback.

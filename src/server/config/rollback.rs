@@ -173,7 +173,7 @@ impl GitSync {
         self.advance_to(&Arc::from(id), OperatorConfirmation::Accepted).is_ok()
     }
 
-    /// If the fetch fails, returns the newest commit that was fetched before, or an error if that commit was rolled back.
+    /// If the fetch fails, returns the newest commit that was fetched before, or an error if that is not safe.
     fn find_newest_commit(&mut self) -> Result<Option<Arc<str>>, AdminError> {
         if let Some(newest) = self.fetch_branch(INTERACTIVE_GIT_TIMEOUT) {
             return Ok(Some(newest));
@@ -182,11 +182,14 @@ impl GitSync {
         let cached: Arc<str> = cached.into();
 
         let GitSyncState { active_commit, fetch_failure, .. } = &self.status;
-        if self.status.may_resume_with_cached(&cached) {
+        if self
+            .status
+            .may_resume_with_cached(&cached, |id, other| self.is_descendant(id, other).unwrap_or(false))
+        {
             return Ok(Some(cached));
         }
         Err(AdminError::unavailable(format!(
-            "cannot fetch the Git repository ({}), and the last fetched commit, {}, was rolled back; commit {} is \
+            "cannot fetch the Git repository ({}), and the last fetched commit, {}, does not follow the rollback; commit {} is \
              still pinned; run `steerdns rollback --resume` again when the repository is reachable",
             fetch_failure.as_ref().map_or("interrupted", |failure| &*failure.message),
             short_commit_id(&cached),

@@ -194,7 +194,7 @@ impl RollbackFleet {
             return Some(self.newest);
         }
         let cached = self.fetched[index];
-        self.members[index].state.may_resume_with_cached(&commit_id(cached)).then_some(cached)
+        self.members[index].state.may_resume_with_cached(&commit_id(cached), is_descendant).then_some(cached)
     }
 
     fn roll_back(&mut self, index: usize, named: Option<usize>) {
@@ -263,8 +263,7 @@ impl RollbackFleet {
             _ if self.is_repository_reachable => {
                 self.fetched[index] = self.newest;
                 if !is_pinned {
-                    // A resume with an older cached commit leaves the branch's newest to the next fetch.
-                    self.banned.remove(&self.newest);
+                    assert!(!self.banned.contains(&self.newest), "a fetch activated commit {}", self.newest);
                     self.members[index].follow(self.newest);
                 }
             }
