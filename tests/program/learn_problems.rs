@@ -129,9 +129,9 @@ fn damaged_or_foreign_file_is_reported_and_the_other_logs_are_used() {
         (br#"{"log":"1700000000,11.0.10.7,fra,1"#.to_vec(), "1 line with truncated or invalid JSON"),
         (vec![b'x'; 200_000], "skipped 1 line longer than 64 KiB"),
         (pointer.as_bytes().to_vec(), "Git LFS"),
-        (gzip(&compressed), "warning: skipped `other.log`: the file is compressed"),
-        (b"\xfd7zXZ\0".to_vec(), "warning: skipped `other.log`: the file is compressed"),
-        (b"SQLite format 3\0".to_vec(), "warning: skipped `other.log`: the file is an SQLite database"),
+        (gzip(&compressed), "warning: skipped `other.log`: the file is a gzip archive"),
+        (b"\xfd7zXZ\0".to_vec(), "warning: skipped `other.log`: the file is a binary `.xz` file"),
+        (b"SQLite format 3\0".to_vec(), "warning: skipped `other.log`: the file is a binary `.sqlite` file"),
     ] {
         let (is_same, stderr) = logs.learn(contents, "other.log sin.log fra.log");
         assert!(is_same && stderr.contains(message), "{message}: {stderr}");

@@ -116,7 +116,7 @@ fn flags_are_read_in_any_letter_case() {
 
         let path = format!("/overrides?target=sin/sin-1&here=&keep_scheduled={value}");
         let status = admin_request(&server, "DELETE", &path, Some(OPERATOR_TOKEN), "").0;
-        assert_eq!(status, if is_kept { 404 } else { 200 }, "{value}");
+        assert_eq!(status, if is_kept { 422 } else { 200 }, "{value}");
         assert_eq!(server.admin_get("/overrides").contains("power work"), is_kept, "{value}");
     }
 }

@@ -468,7 +468,7 @@ fn file_that_is_not_a_backup_is_identified() {
     let path = dir.path().join("backup.tar");
     for (bytes, advice) in [
         (&b"version https://git-lfs.github.com/spec/v1\n"[..], "`git lfs pull`"),
-        (b"\x1f\x8b\x08\0", "`gzip -dc FILE > backup.tar`"),
+        (b"\x1f\x8b\x08\0", "decompress it first"),
     ] {
         fs::write(&path, bytes).unwrap();
         let message =

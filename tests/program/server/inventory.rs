@@ -444,7 +444,9 @@ fn joins_leaves_and_problems_are_reported_and_reloads_are_followed() {
     fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], ""));
     server.cli_stdout(&["reload", "--accept-losses"]);
     wait_for_inventory_alert(&server, false);
-    wait_until("the stored nodes are removed", || !fixture.path("state/inventories.json").exists());
+    wait_until("the stored nodes are removed", || {
+        steerdns_io::state::read_memberships(&fixture.path("state")).unwrap().is_empty()
+    });
 }
 
 #[test]
