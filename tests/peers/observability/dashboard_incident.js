@@ -132,6 +132,11 @@ async function testClear(page) {
   }
   await page.locator("#events li", { hasText: /drain until cleared.*by bob/s }).waitFor();
   await page.locator("#events li", { hasText: /override cleared.*by ana/s }).waitFor();
+
+  cli("ns2", "drain", "iad-2", "--reason", "on the peer", "--user", "eve");
+  cli("ns2", "clear", "iad-2", "--user", "dan");
+  await page.locator("#events li", { hasText: /iad-2: drain override set on ns2 \(by eve: on the peer/ }).waitFor();
+  await page.locator("#events li", { hasText: /iad-2: override cleared on ns2 \(by dan/ }).waitFor();
 }
 
 // The title, icon, headline and a banner that does not scroll away say that the data is old. Drain explains itself.

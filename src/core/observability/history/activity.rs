@@ -42,6 +42,19 @@ pub struct ActivityEvent {
     pub subject: ActivitySubject,
 }
 
+impl ActivityEvent {
+    /// Adds who set an override, and why, to its `message`.
+    pub fn new(ms: u64, kind: String, mut message: String, payload: Option<EventPayload>) -> ActivityEvent {
+        if let Some(EventPayload::Override { who, why, .. }) = &payload
+            && !who.is_empty()
+        {
+            message = format!("{message} (set by {who}: {why})");
+        }
+        let subject = payload.map_or(ActivitySubject::Server, ActivitySubject::from_payload);
+        ActivityEvent { ms, kind, message, subject }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActivitySubject {
     Server,
@@ -68,7 +81,7 @@ pub enum ActivitySubject {
 
 impl ActivitySubject {
     /// Returns what the event with this payload is about.
-    pub fn from_payload(payload: EventPayload) -> ActivitySubject {
+    fn from_payload(payload: EventPayload) -> ActivitySubject {
         match payload {
             EventPayload::Verdict { target, to, cause, .. } => {
                 ActivitySubject::Health { cluster: target.cluster, node: target.node, to, cause }
@@ -255,8 +268,7 @@ impl ActivityIndex {
     fn add_stored_event(&mut self, ms: u64, event: StoredEvent) {
         let payload = event.payload();
         let is_applied = matches!(payload, Some(EventPayload::Override { stage: OverrideStage::Active, .. }));
-        let subject = payload.map_or(ActivitySubject::Server, ActivitySubject::from_payload);
-        self.add_event(ActivityEvent { ms, kind: event.kind, message: event.message, subject });
+        self.add_event(ActivityEvent::new(ms, event.kind, event.message, payload));
         if is_applied && let Some(event) = self.events.back() {
             push_bounded(&mut self.applied_overrides, Arc::clone(event), MAX_EVENTS);
         }
@@ -268,9 +280,15 @@ impl ActivityIndex {
             return;
         }
         let details = change.details();
+        // The outcome of a peer's override says only that it was applied.
+        let outcome = match (&details.server, details.verdict.as_str()) {
+            (None, _) | (_, "") => change.outcome.clone(),
+            (Some(server), "clear") => format!("{}: override cleared on {server}", details.target),
+            (Some(server), verdict) => format!("{}: `{verdict}` override set on {server}", details.target),
+        };
         let message = match details.why.as_str() {
-            "" => format!("{} (by {})", change.outcome, change.who),
-            reason => format!("{} (by {}: {reason})", change.outcome, change.who),
+            "" => format!("{outcome} (by {})", change.who),
+            reason => format!("{outcome} (by {}: {reason})", change.who),
         };
         let subject = match change.what.as_str() {
             "override" => ActivitySubject::from_override_target(&details.target),

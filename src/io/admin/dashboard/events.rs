@@ -150,17 +150,13 @@ fn event_time_ms(event: &Value) -> u64 {
     parse_rfc3339(json_str(&event["at"])).map(saturating_millis).or(event["id"].as_u64()).unwrap_or(0)
 }
 
-/// Converts an event from `GET /events`. The message of an override includes who set it and why.
+/// Converts an event from `GET /events`.
 fn parse_event(event: &Value) -> ActivityEvent {
     // An oversized event has no details.
     let payload = EventPayload::deserialize(event).ok();
     // Non-breaking spaces around an arrow.
-    let mut message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
-    if let Some(EventPayload::Override { who, why, .. }) = &payload {
-        message = format!("{message} (set by {who}: {why})");
-    }
-    let subject = payload.map_or(ActivitySubject::Server, ActivitySubject::from_payload);
-    ActivityEvent { ms: event_time_ms(event), kind: json_str(&event["kind"]).into(), message, subject }
+    let message = json_str(&event["what"]).replace(" -> ", "\u{a0}→\u{a0}");
+    ActivityEvent::new(event_time_ms(event), json_str(&event["kind"]).into(), message, payload)
 }
 
 /// Omits alerts that repeat another event. For `cluster`, lists only its own events, configuration changes
