@@ -147,6 +147,12 @@ impl<'a> ImportFileLoader<'a> {
                 None => vec![path],
             });
         }
+        if file_pattern.contains("[:") {
+            return Err(format!(
+                "cannot expand `{}`: write a range such as `[0-9]` instead",
+                format_value(pattern)
+            ));
+        }
         if !self.is_directory(parent_directory(&path)) {
             return Err(format!("cannot expand `{}`: the directory is not readable", format_value(pattern)));
         }
@@ -181,10 +187,12 @@ pub(super) fn is_glob(pattern: &str) -> bool {
     pattern.contains(['*', '?', '['])
 }
 
-/// As in a shell, `**` acts like `*`, and an invalid pattern matches only itself.
+/// As in a shell, `**` acts like `*`, `[^` like `[!`, and an invalid pattern matches only itself.
 pub(super) fn matches_glob(name: &str, pattern: &str) -> bool {
+    let mut characters: Vec<char> = pattern.replace("[^", "[!").chars().collect();
+    characters.dedup_by(|a, b| [*a, *b] == ['*'; 2]);
     name == pattern
-        || glob::Pattern::new(&pattern.replace("**", "*")).is_ok_and(|pattern| pattern.matches(name))
+        || glob::Pattern::new(&String::from_iter(characters)).is_ok_and(|pattern| pattern.matches(name))
 }
 
 #[cfg(test)]
@@ -200,6 +208,7 @@ mod tests {
             ("aXbXc", "a*b*c", true),
             ("10-a.conf", "[0-9]*.conf", true),
             ("a.conf", "[0-9]*.conf", false),
+            ("a.conf", "[^0-9]***", true),
             ("a[", "a[", true),
         ] {
             assert_eq!(matches_glob(name, pattern), expected, "{name} {pattern}");

@@ -15,7 +15,10 @@ use steerdns_config::foreign::yaml;
 /// A file that Knot would reject is also accepted if it is valid YAML, such as the input of a tool that
 /// generates knot.conf.
 pub(super) fn parse_knot_file(source: &Arc<SourceFile>) -> Result<SourceValue, Diagnostic> {
-    let parsed = parse_sections(source).or_else(|error| yaml::parse_first_document(source).or(Err(error)));
+    // Any text is a YAML scalar.
+    let is_table = |document: &SourceValue| matches!(document.content, SourceContent::Table(_));
+    let parsed = parse_sections(source)
+        .or_else(|error| yaml::parse_first_document(source).ok().filter(is_table).ok_or(error));
     parsed.map(merge_repeated_keys)
 }
 
@@ -239,5 +242,12 @@ mod tests {
         fn parsing_never_panics(text in "(a:|- |  |\n|[\"'\\\\\\[\\],#:é% ]){0,40}") {
             let _ = parse_text(&text);
         }
+    }
+
+    #[test]
+    fn text_without_sections_is_rejected() {
+        let source =
+            SourceFile { path: "knot.conf".into(), text: "$ANSIBLE_VAULT;1.1;AES256\n6231\n".into() };
+        assert!(parse_knot_file(&Arc::new(source)).is_err());
     }
 }
