@@ -35,6 +35,13 @@ pub fn decode_text(bytes: &[u8]) -> String {
     encoding_rs::UTF_8.decode(bytes).0.replace("\r\n", "\n").replace('\r', "\n")
 }
 
+pub(crate) const MISENCODED: &str = "is not valid UTF-8; save the file as UTF-8";
+
+/// Returns whether [`decode_text`] met another encoding in `line`, other than in a comment.
+pub(crate) fn is_misencoded(line: &str) -> bool {
+    line.split('#').next().unwrap_or_default().contains([char::REPLACEMENT_CHARACTER, '\0'])
+}
+
 /// A CSV field and its position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CsvField<'t> {
@@ -240,6 +247,10 @@ impl<'s> CsvDiagnostics<'s> {
             return vec![diagnostic.with_external_file(path)];
         }
 
+        if let Some(line) = data_lines(&self.source.text).find(|line| is_misencoded(line.text)) {
+            self.diagnostics
+                .push(Diagnostic::note(self.source_span(line.span()), format!("this line {MISENCODED}")));
+        }
         if self.warning_count > WARNINGS_MAX {
             let total = format_count(self.warning_count, "warning");
             let skipped = format_count(self.skipped_lines, "line");

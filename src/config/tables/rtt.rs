@@ -156,7 +156,10 @@ fn parse_rows(
     let Some(header) =
         remaining_lines.by_ref().take(HEADER_SEARCH_LINES).find_map(|line| ColumnLayout::parse(&line))
     else {
-        let reason = "is not a valid RTT table: missing header `from,cluster,ms`";
+        let reason = match data_lines(&source.text).next() {
+            Some(line) if super::csv::is_misencoded(line.text) => super::csv::MISENCODED,
+            _ => "is not a valid RTT table: missing header `from,cluster,ms`",
+        };
         return unusable(format!("`{path}` {}", explain_parse_failure(source.text.as_bytes(), reason)));
     };
 

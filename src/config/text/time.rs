@@ -14,21 +14,21 @@ pub struct OperatorTime {
 impl OperatorTime {
     /// Returns `None` for a time zone's name without an offset, because there is no time zone database.
     pub fn parse(text: &str) -> Option<OperatorTime> {
-        let text =
-            text.trim().to_ascii_uppercase().replace("UTC+", "+").replace("UTC-", "-").replace("UTC", "Z");
-        let has_date = text.find('-') == Some(4) && !text[..4].contains(':');
-        let (date, clock) = if has_date { text.split_at_checked(10)? } else { ("1970-01-02", &*text) };
+        let text = text.trim().to_ascii_uppercase();
+        let is_utc = text.ends_with("UTC");
+        let text = text.replace("UTC", "").replace(" +", "+").replace(" -", "-");
+        let text = text.trim_end();
 
-        let clock = clock.trim_start_matches([' ', 'T']).replace(' ', "");
-        let padded = match clock.find(':') {
-            Some(1) => format!("{date}T0{clock}"),
-            Some(_) => format!("{date}T{clock}"),
-            None if has_date && ["", "Z"].contains(&&*clock) => date.into(),
-            None => return None,
+        let has_date = text.get(..4).is_some_and(|year| year.bytes().all(|byte| byte.is_ascii_digit()));
+        let padded = match text.split_once([' ', 'T']) {
+            Some((date, clock)) if has_date => format!("{date}T{}", pad_hours(clock.trim_start())),
+            None if has_date => text.into(),
+            _ if text.contains(':') => format!("1970-01-02T{}", pad_hours(text)),
+            _ => return None,
         };
 
         let pieces = Pieces::parse(&padded).ok()?;
-        let offset_secs = pieces.to_numeric_offset().map(|offset| offset.seconds());
+        let offset_secs = pieces.to_numeric_offset().map(|offset| offset.seconds()).or(is_utc.then_some(0));
         let is_ambiguous =
             offset_secs.map_or(pieces.time_zone_annotation().is_some(), |secs| secs.abs() >= 86_400);
         (!is_ambiguous).then(|| OperatorTime {
@@ -45,4 +45,12 @@ impl OperatorTime {
         let offset = jiff::tz::Offset::from_seconds(self.offset_secs.unwrap_or(default_offset_secs)).ok()?;
         offset.to_timestamp(local).ok()?.as_millisecond().try_into().ok()
     }
+}
+
+/// Turns `2:00+7` into `02:00+07`.
+fn pad_hours(clock: &str) -> String {
+    let (time, offset) = clock.split_at(clock.find(['+', '-']).map_or(clock.len(), |sign| sign + 1));
+    let pad =
+        |part: &str| if part.find(':').unwrap_or(part.len()) == 1 { format!("0{part}") } else { part.into() };
+    pad(time) + &pad(offset)
 }

@@ -43,7 +43,11 @@ pub(crate) fn split_host_port(text: &str) -> Result<(String, Option<u16>), Strin
 
     // An unknown scheme has no default port to omit.
     let url = Url::parse(&format!("host://{text}"));
-    if url.as_ref().map_or_else(|error| *error == url::ParseError::InvalidPort, |url| url.port() == Some(0)) {
+    if text.ends_with(':')
+        || url
+            .as_ref()
+            .map_or_else(|error| *error == url::ParseError::InvalidPort, |url| url.port() == Some(0))
+    {
         return Err("the port must be a number from 1 to 65535".into());
     }
     let url = url.map_err(|_| INVALID_HOST)?;
