@@ -1,8 +1,9 @@
 //! General utilities that do not depend on DNS: parallel execution, certificate fields and expiry,
-//! I/O error messages, IP addresses, locks, Markdown escaping, metrics, child processes,
+//! hashing, I/O error messages, IP addresses, locks, Markdown escaping, metrics, child processes,
 //! TLS clients, time formats, percent-encoding and the redaction of passwords in URLs.
 
 pub mod cert_expiry;
+pub(crate) mod hash;
 pub mod io_error;
 pub(crate) mod ip;
 pub mod lock;

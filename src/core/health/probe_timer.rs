@@ -40,7 +40,7 @@ use super::stalls::LONG_STALL;
 use super::state_machine::{VerdictTracker, VerdictTransition};
 use super::target::TargetKey;
 use super::verdict::{FailureCause, MEDIA_TIMEOUT_HINT, ProbeResult, TimedProbeResult, Verdict};
-use crate::steering::slots::splitmix64;
+use crate::base::hash::splitmix64;
 
 /// A target's first probe starts within this time, regardless of its interval.
 pub(crate) const MAX_FIRST_PROBE_DELAY: Duration = Duration::from_millis(300);

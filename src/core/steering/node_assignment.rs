@@ -16,8 +16,9 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use super::slots::{NODE_SLOTS, SLOTS, slot_of, splitmix64};
+use super::slots::{NODE_SLOTS, SLOTS, slot_of};
 use super::weighted_answers::{WEIGHTED_SLOTS, WeightedMember, deal_answers};
+use crate::base::hash::splitmix64;
 use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily};
 use crate::topology::member_set::MemberSet;
 

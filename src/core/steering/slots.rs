@@ -10,6 +10,8 @@
 
 use std::net::IpAddr;
 
+use crate::base::hash::splitmix64;
+
 /// The number of slots, so that a mask of them fits a `u64`.
 pub const SLOTS: u8 = 64;
 /// The number of node slots: 32 for each address of the largest pool.
@@ -75,15 +77,6 @@ fn hash_to_node_slot(key: u64) -> u16 {
 #[inline]
 fn mask_to_prefix(key: u64, prefix_len: u8) -> u64 {
     key & !u64::MAX.checked_shr(u32::from(prefix_len)).unwrap_or(0)
-}
-
-/// Applies the output function of SplitMix64, a pseudorandom bijection on 64 bits (Steele, Lea, Flood: "Fast
-/// Splittable Pseudorandom Number Generators", OOPSLA 2014, with the constants of Stafford's Mix13).
-#[inline]
-pub(crate) fn splitmix64(mut z: u64) -> u64 {
-    z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ z >> 31
 }
 
 #[cfg(test)]

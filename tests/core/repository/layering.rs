@@ -102,7 +102,7 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("netlink_packet_core", &["net/xdp"]),
     ("nix", &["core/base/processes", "server"]),
     ("percent_encoding", &["core/base/uri"]),
-    ("prost", &["io/dnstap"]),
+    ("prost", &["io/dnstap", "io/probe/grpc"]),
     ("proxy_header", &["io/probe"]),
     ("rpds", &["core/authority/dynamic", "core/dns/dynamic"]),
     ("rtrb", &["core/authority/answer"]),
@@ -110,7 +110,7 @@ const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("saphyr_parser", &["config/foreign"]),
     ("tar", &["io/load", "server/backup"]),
     ("tracing_subscriber", &["io/logs"]),
-    ("url", &["import", "io/inventory", "io/probe"]),
+    ("url", &["config/text/url", "import", "io/inventory", "io/probe"]),
     ("webpki", &["core/base/tls_client", "io/fleet"]),
 ];
 

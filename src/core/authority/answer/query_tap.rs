@@ -15,7 +15,7 @@ use std::time::Instant;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use super::exchange::{ResponseInfo, Transport};
-use crate::steering::slots::splitmix64;
+use crate::base::hash::splitmix64;
 
 /// Maximum number of exchanges in a thread's queue: 20 ms at 400,000 queries per second.
 const QUEUE_EXCHANGES_MAX: usize = 8192;

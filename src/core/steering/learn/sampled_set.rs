@@ -1,6 +1,6 @@
 //! A bounded set that downsamples by hash, so that its contents do not depend on insertion order.
 
-use crate::steering::slots::splitmix64;
+use crate::base::hash::splitmix64;
 
 /// An item of a [`SampledSet`] set.
 pub(super) trait SampledItem: Copy + Ord {
