@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use steerdns_config::text::file_kind::FileKind;
+use steerdns_config::text::file_kind::explain_parse_failure;
 use steerdns_core::base::cert_expiry;
 use steerdns_core::base::lock::lock_ignore_poison;
 
@@ -148,8 +148,9 @@ fn parse_certified_key(
     for (path, bytes) in [certificate, key].into_iter().zip(contents) {
         // The PEM parser skips any text around the data.
         let has_pem_data = bytes.windows(PEM_START.len()).any(|window| window == PEM_START);
-        if !has_pem_data && let Some(kind) = FileKind::detect(bytes) {
-            return Err(format!("`{}` {}", path.display(), kind.error_message()));
+        if !has_pem_data {
+            let reason = "contains no PEM data; if it is in DER or PKCS #12 form, convert it with `openssl`";
+            return Err(format!("`{}` {}", path.display(), explain_parse_failure(bytes, reason)));
         }
     }
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&contents[0]).collect();
@@ -218,7 +219,7 @@ mod tests {
         let message = load(b"<html>Sign in</html>", key.as_bytes()).unwrap_err();
         assert!(message.contains("certificate` is an HTML or XML page"), "{message}");
         let message = load(certificate.as_bytes(), &signing_key.serialize_der()).unwrap_err();
-        assert!(message.contains("key` is a certificate or key in binary (DER) form"), "{message}");
+        assert!(message.contains("key` contains no PEM data; if it is in DER"), "{message}");
         let with_headers = format!("HTTP/1.1 200 OK\r\n\r\n{certificate}");
         assert_eq!(load(with_headers.as_bytes(), key.as_bytes()), Ok(true));
     }

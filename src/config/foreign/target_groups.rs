@@ -14,7 +14,7 @@ use super::value::{SourceContent, SourceValue};
 use super::yaml;
 use crate::diagnostic::{SourceFile, SourceSpan};
 use crate::text::decode_strictly;
-use crate::text::file_kind::explain_parse_failure;
+use crate::text::file_kind::{FileKind, explain_parse_failure};
 use crate::text::wording::format_value;
 use steerdns_core::topology::node_list::{InventoryEntry, NAME_LABEL, WEIGHT_LABEL};
 
@@ -85,6 +85,10 @@ fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
             explain_parse_failure(bytes, "is binary data, not UTF-8 text")
         ));
     };
+    if let Some(kind @ FileKind::GitLfsPointer) = FileKind::detect(bytes) {
+        return Err(format!("the document {}", kind.error_message()));
+    }
+
     match text.trim_start().chars().next() {
         None => Err(NO_CONTENT.into()),
         Some('<') => Err("expected a list of target groups, found an HTML or XML page".into()),
@@ -238,7 +242,7 @@ mod tests {
             (b"\n<!DOCTYPE html><title>Sign in</title>", Json, "found an HTML or XML page"),
             (b"\x1f\x8b\x08", Json, "is a gzip archive"),
             (b"version https://git-lfs.github.com/spec/v1\n", Yaml, "is a Git LFS pointer"),
-            (b"[]\0\0\0", Yaml, "found binary data"),
+            (b"[]\0\0\0", Yaml, "is binary data"),
             (b"[{\"targets\": [\"192.0.2.1\"", Json, "invalid JSON: EOF"),
             (b"[] []", Json, "invalid JSON: trailing characters"),
             (b"- targets: []\n- targets: 'a\n", Yaml, " at line "),
