@@ -81,7 +81,7 @@ fn reworded_override_is_listed_once_with_its_nodes_and_reason() {
         reworded_drain(3, &AuditActor::new("ana".into(), "uid 0".into())),
     ]);
     let nodes = ActivitySubject::Override(NodeSelector::parse("sin/sin-1").unwrap());
-    let expected = ["reworded at 3 (by ana: disk yes=true)", "reworded at 2"];
+    let expected = ["reworded at 3 (by ana: disk yes=true)", "reworded at 2 (set by ana: disk)"];
     assert_eq!(listed, expected.map(|message| (message.to_owned(), nodes.clone())));
 }
 
