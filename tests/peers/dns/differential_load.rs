@@ -423,7 +423,7 @@ type RecordRow = (String, u16, u32, Vec<u8>);
 fn load_with_steerdns(path: &str, bytes: &[u8]) -> (bool, Vec<RecordRow>, String) {
     let source = |path: &str, bytes: &[u8]| Ok(decode_zone_file(path, bytes.to_vec())?.0);
     let (source, mut diagnostics) =
-        (source(path, bytes).unwrap_or_else(|message: &str| panic!("{message}")), Vec::new());
+        (source(path, bytes).unwrap_or_else(|message: String| panic!("{message}")), Vec::new());
     let mut include = |included: &str, including_file: &str| {
         let path = Path::new(including_file).parent().expect("a file has a parent directory").join(included);
         let bytes = std::fs::read(&path).map_err(|error| error.to_string())?;
