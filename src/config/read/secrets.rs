@@ -183,7 +183,7 @@ fn parse_ascii_word(bytes: &[u8], max_bytes: usize) -> Result<String, String> {
 /// Parses an SRT passphrase file, which contains one line of 10 to 79 bytes, as libsrt requires.
 pub(crate) fn parse_srt_passphrase(bytes: &[u8]) -> Result<String, String> {
     match parse_single_line(bytes)? {
-        text if (10..=79).contains(&text.len()) => Ok(text.into()),
+        text if (10..=79).contains(&text.len()) => Ok(text),
         _ => Err("must contain a passphrase of 10 to 79 bytes".into()),
     }
 }

@@ -182,7 +182,7 @@ fn glob_match(pattern: &str, text: &str) -> bool {
     let mut star: Option<(usize, usize)> = None;
     while text_pos < text.len() {
         match (pattern.get(pattern_pos), star) {
-            (Some(&wanted), _) if wanted == b'*' => {
+            (Some(b'*'), _) => {
                 star = Some((pattern_pos, text_pos));
                 pattern_pos += 1;
             }
