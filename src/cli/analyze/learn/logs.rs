@@ -208,7 +208,10 @@ impl LogScanner<'_> {
         self.wrong_kind = match FileKind::detect(&buffer) {
             Some(kind) if kind.is_text() => Some(kind.error_message()),
             Some(kind) => {
-                let message = format!("the file {}", kind.error_message());
+                let message = format!(
+                    "the file {} (logs must be text, or compressed once with gzip)",
+                    kind.error_message()
+                );
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
             None => describe_json_document(head).map(Into::into),
