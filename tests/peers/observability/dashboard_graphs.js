@@ -76,10 +76,11 @@ async function main() {
 
     await page.locator("#graphs").getByRole("link", { name: "Week" }).click();
     await page.getByText("Last week in steps of 30 min").waitFor();
+    assert.ok(await page.evaluate(() => window.stayed));
     await page.locator("#graph-timelines").getByRole("link", { name: "sin" }).click();
     await page.getByRole("img", { name: /^Health of sin-1: down from / }).waitFor();
     assert.equal(await page.locator(".graph-ranges [aria-current]").textContent(), "Week", "a cluster's view keeps the period");
-    assert.ok(await page.evaluate(() => window.stayed));
+    assert.equal(await page.evaluate(() => scrollY), 0, "a cluster's view opens at its status");
     assert.deepEqual(errors, []);
     await page.close();
 
