@@ -82,7 +82,7 @@ impl MockBackends {
         let (runtime, start) = (runtime.unwrap(), Instant::now());
         let states = (0..CLUSTERS * NODES).map(|index| {
             let (sender, state) = watch::channel((NodeState::Healthy, start));
-            let node = Arc::new(NodeWorkers { start, requests: AtomicU32::new(0) });
+            let node = Arc::new(NodeWorkers { start, requests: Default::default() });
             runtime.spawn(run_node(
                 SocketAddr::new(node_address(index / NODES, index % NODES), port),
                 node,
@@ -133,8 +133,8 @@ impl MockBackends {
 struct NodeWorkers {
     /// When the playlist started. It advances by one segment per second.
     start: Instant,
-    /// The number of requests received.
-    requests: AtomicU32,
+    /// The number of requests from each check. With one count, a check could get only the healthy worker's turns.
+    requests: [AtomicU32; 2],
 }
 
 /// Accepts connections on `addr`, and closes the port while the node is down.
@@ -174,7 +174,8 @@ async fn handle_request(
     let mut request = [0; 2048];
     let length = stream.read(&mut request).await.unwrap_or(0);
     let (current, since) = *state.borrow_and_update();
-    let is_broken = node.requests.fetch_add(1, Ordering::Relaxed) % 2 == 1;
+    let check = usize::from(request.starts_with(b"GET / "));
+    let is_broken = node.requests[check].fetch_add(1, Ordering::Relaxed) % 2 == 1;
     let status = match current {
         NodeState::Failing => "503 Service Unavailable",
         NodeState::PartlyFailing if is_broken => "503 Service Unavailable",
@@ -187,7 +188,8 @@ async fn handle_request(
     let playlist_time = if current == NodeState::StalePlaylist { since } else { Instant::now() };
     let body = match request[..length].starts_with(b"GET /live.m3u8") {
         true => build_playlist((playlist_time - node.start).as_secs()),
-        false => String::new(),
+        // One MPEG-TS packet, which also serves as the body of the HTTP check.
+        false => format!("G{}", "\0".repeat(187)),
     };
     let length = body.len();
     let response =
