@@ -86,6 +86,9 @@ pub(crate) fn start_fleet(
     let mut servers: Vec<FleetServer> =
         (0..SERVERS.len()).map(|server| write_server_config(directory, server)).collect();
     if let Some((server, binary)) = older {
+        // 0.6.0 has today's defaults only with this key.
+        let path = servers[server].config_path();
+        fs::write(&path, format!("edition = 2\n{}", fs::read_to_string(&path).unwrap())).unwrap();
         servers[server].binary = binary;
     }
     servers[0].run_command(&["fleet", "init"]);
