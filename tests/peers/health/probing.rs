@@ -211,7 +211,7 @@ async fn start_srt_listener(options: &str) -> Option<(ChildProcess, SocketAddr)>
     for _ in 0..5 {
         let addr = free_port();
         let url = format!("srt://{addr}?mode=listener{options}");
-        let mut server = ChildProcess::start(SRT_LIVE_TRANSMIT, &[&url, "file://con"]);
+        let mut server = ChildProcess::start(SRT_LIVE_TRANSMIT, &[url.as_str(), "file://con"]);
         let start = Instant::now();
         while !server.has_exited() && start.elapsed() < LONG_TIMEOUT {
             if probe_once(srt_check(None, SrtRejectPolicy::Pass), addr, SHORT_TIMEOUT).await == "succeeded" {

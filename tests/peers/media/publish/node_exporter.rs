@@ -17,7 +17,8 @@ fn exporter_reports_the_load_but_does_not_decide_the_health() {
     let mut fixture = ServerFixture::new();
     let address = free_port();
     let listen = format!("--web.listen-address={address}");
-    let exporter = ChildProcess::start(NODE_EXPORTER, &[&listen, "--collector.netdev.device-exclude=^$"]);
+    let exporter =
+        ChildProcess::start(NODE_EXPORTER, &[listen.as_str(), "--collector.netdev.device-exclude=^$"]);
 
     let blocks = include_str!("../../../../docs/production.md").split("```");
     let recipe = blocks
