@@ -40,6 +40,8 @@ const REMOVAL_SECS: u64 = 3 + BRIEF_ERROR_SECS + GRACE_SECS + 2 * MAX_VOTE_PROPA
 const RETURN_SECS: u64 = REMOVAL_SECS + 8;
 /// A minute and one probe interval, for the last member that takes over.
 const REPORT_SECS: u64 = 61 + 2 * MAX_VOTE_PROPAGATION.as_secs();
+/// The alert's grace period for local errors, and one probe interval.
+const REPORT_AFTER_ISOLATION: Duration = Duration::from_secs(16);
 const BRIEF_ERROR_SECS: u64 = 3;
 /// How long a freeze outlasts its cause.
 const THAW_SECS: u64 = 35;
@@ -469,7 +471,7 @@ impl ProbeFaultSimulation {
             let detail = format!("{address} has had {outcomes:?} for {age} s");
             match (count(Outcome::Passes), count(Outcome::Drains), count(Outcome::Fails)) {
                 _ if outcomes.contains(&Outcome::Frozen) => {}
-                (0, 0, 0) if age == REPORT_SECS => self.check_reported(detail)?,
+                (0, 0, 0) if age == REPORT_SECS => self.check_reported(address, detail)?,
                 (0, 0, 1..) if age >= REMOVAL_SECS => {
                     self.check_rotation(address, false, Invariant::DeadNodeLeavesInTime, &detail)?;
                 }
@@ -549,10 +551,25 @@ impl ProbeFaultSimulation {
         query.resolve(snapshot, &mut Worker::default(), self.time().instant).addresses().contains(&address)
     }
 
-    fn check_reported(&self, detail: String) -> InvariantResult {
+    fn check_reported(&mut self, address: IpAddr, detail: String) -> InvariantResult {
         if (0..self.members.len()).any(|index| self.reports_missing_results(index)) {
             return Ok(());
         }
+
+        // A node that is still booting raises no alert, because it gets no clients.
+        if self.members.iter().all(|process| find_target(&process.snapshot, address).is_starting) {
+            return self.check_rotation(address, false, Invariant::DeadNodeLeavesInTime, &detail);
+        }
+
+        // An isolation has its own alert, and does not count toward this one. Check again in the next second.
+        let now = self.time().instant;
+        let mut isolations =
+            self.members.iter().filter_map(|process| process.snapshot.last_isolation.as_ref());
+        if isolations.any(|isolation| now <= isolation.end + REPORT_AFTER_ISOLATION) {
+            self.outcomes.get_mut(&address).unwrap().1 += 1;
+            return Ok(());
+        }
+
         Invariant::MissingResultReported.violated(format!("{detail}, but no member reports that"))
     }
 
