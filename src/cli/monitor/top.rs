@@ -225,11 +225,15 @@ mod tests {
                     { "cluster": "sin", "reason": "next", "answers": 5 },
                     { "cluster": "fra", "reason": "first", "answers": fra },
                 ],
-                "clusters": [{ "cluster": "sin", "targets": [
-                    { "node": "sin-1", "verdict": "up", "counts_as": "up" },
-                    { "node": "sin-1", "verdict": "down", "counts_as": "down", "cause": "connect: refused" },
-                    { "node": "sin-2", "verdict": "up", "counts_as": "up" },
-                ] }],
+                "clusters": [{
+                    "cluster": "sin", "state": "partly-down",
+                    "nodes": [{ "node": "sin-1", "state": "partly-down" }, { "node": "sin-2", "state": "up" }],
+                    "targets": [
+                        { "node": "sin-1", "fleet": { "verdict": "up" }, "counts_as": "up" },
+                        { "node": "sin-1", "fleet": { "verdict": "down", "cause": "connect: refused" }, "counts_as": "down" },
+                        { "node": "sin-2", "fleet": { "verdict": "up" }, "counts_as": "up" },
+                    ],
+                }],
             })),
             events: json!([{ "at": "t", "kind": "verdict", "what": "first" }, { "at": "t", "kind": "reload", "what": "then" }]),
         };
