@@ -339,8 +339,9 @@ fn stalled_handshakes_and_endless_requests_do_not_block_other_clients() {
     let deadline = Deadline::start(Duration::from_secs(5));
     let query = TestQuery::new("live.example.com.", "SOA").to_bytes();
     assert_eq!(udp_exchange(&connect_udp(server.addresses[0]), &query).unwrap()[3] & 15, 0);
-    assert_eq!(clients.query_over_tls(&query)[3] & 15, 0);
+    // This request is queued behind the held connections. Accepting those later could evict the DoT connection.
     assert!(clients.get("/healthz").0.starts_with("http/1.1 200 "));
+    assert_eq!(clients.query_over_tls(&query)[3] & 15, 0);
     deadline.assert_met("serving other clients");
     assert!(server.metric_sum_with_label("steerdns_tls_closed_total", "evicted") > 0.0);
     drop(held);
