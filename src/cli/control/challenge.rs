@@ -20,14 +20,8 @@ pub(crate) struct ChallengeArgs {
     #[arg(long)]
     remove: bool,
     /// Reason to record in the audit log
-    #[arg(
-        long = "reason",
-        visible_alias = "why",
-        value_name = "REASON",
-        default_value = "",
-        hide_default_value = true
-    )]
-    why: String,
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
+    why: Option<String>,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -39,7 +33,7 @@ impl ChallengeArgs {
             text: self.text.unwrap_or_default(),
             publish: !self.remove,
             who: self.change.operator_name(),
-            why: self.why,
+            why: self.why.unwrap_or_default(),
         };
         match request.publish {
             true => self.change.post_and_print("/challenges", &request),

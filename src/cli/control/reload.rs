@@ -14,14 +14,8 @@ use steerdns_io::admin::requests::ReloadRequest;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReloadArgs {
     /// Reason to record in the audit log
-    #[arg(
-        long = "reason",
-        visible_alias = "why",
-        value_name = "REASON",
-        default_value = "",
-        hide_default_value = true
-    )]
-    why: String,
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
+    why: Option<String>,
     /// Apply the configuration even if the change is destructive, for example because a file is now empty or
     /// many services or nodes are removed
     #[arg(long, visible_alias = "allow-destructive")]
@@ -40,7 +34,7 @@ impl ReloadArgs {
             accept_losses: self.accept_losses,
             last_good: self.last_good,
             who: self.change.operator_name(),
-            why: self.why,
+            why: self.why.unwrap_or_default(),
         };
         match self.change.post("/reload", &request) {
             Ok(reply) => self.change.print_outcome(&reply),

@@ -28,14 +28,8 @@ const MAX_FAILED_POLLS: usize = 20;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplaceArgs {
     /// Reason to record in the audit log
-    #[arg(
-        long = "reason",
-        visible_alias = "why",
-        value_name = "REASON",
-        default_value = "",
-        hide_default_value = true
-    )]
-    why: String,
+    #[arg(long = "reason", visible_alias = "why", value_name = "REASON")]
+    why: Option<String>,
     /// Fail if the new process has not loaded the configuration after this time, such as 90s or 10m [default:
     /// 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
@@ -82,7 +76,7 @@ impl ReplaceArgs {
         let request = ReplaceRequest {
             timeout_ms: self.timeout.map(duration_to_millis),
             who: self.change.operator_name(),
-            why: self.why.clone(),
+            why: self.why.clone().unwrap_or_default(),
         };
         let body = serde_json::to_string(&request).unwrap_or_default();
         let mut status: ReplaceStatus = block_on(request_json(&socket, "POST", "/replace", body))??;
