@@ -18,7 +18,7 @@ use super::redundancy::{OldKeys, find_worse_failures};
 use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
-use crate::cli::support::output::ImpactFormat;
+use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
 use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};
@@ -401,9 +401,7 @@ impl DiffArgs {
             ..ConfigLoader::from_file_system(disk, config)
         }
         .load();
-        let loaded = loaded.map_err(|diagnostics| {
-            render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
-        })?;
+        let loaded = loaded.map_err(format_full_diagnostics)?;
         let LoadedConfig {
             server, plan, geo_data, locations, geo_fingerprint, expectations: expected, ..
         } = loaded;

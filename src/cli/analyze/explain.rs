@@ -8,10 +8,9 @@ use super::live_server::LiveServer;
 use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline};
 use super::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::{ControlClient, ControlError};
-use crate::cli::support::output::OutputFormat;
+use crate::cli::support::output::{OutputFormat, format_full_diagnostics};
 use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
 use steerdns_config::clusters::selectors::resolve_selector;
-use steerdns_config::diagnostic::render;
 use steerdns_core::authority::publisher::simulate_balance::is_load_known;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::NodeSelector;
@@ -108,9 +107,7 @@ impl ExplainArgs {
 
         let loaded = ConfigLoader::new(self.server.config_path()?).load();
         let LoadedConfig { server, plan, geo_data: geography, locations, .. } =
-            loaded.map_err(|diagnostics| {
-                render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
-            })?;
+            loaded.map_err(format_full_diagnostics)?;
         let live = (!self.down.is_empty() && !self.offline).then(|| LiveServer::fetch(&self.server));
         let plan = match &live {
             Some(Ok(live)) => live.inventory_nodes().apply_to(&plan.into()),

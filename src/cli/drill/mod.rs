@@ -27,9 +27,8 @@ use crate::cli::analyze::simulation::{
 };
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
-use crate::cli::support::output::{EXIT_USAGE, ImpactFormat};
+use crate::cli::support::output::{EXIT_USAGE, ImpactFormat, format_full_diagnostics};
 use steerdns_config::clusters::selectors::resolve_selector;
-use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::report::ImpactReport;
 use steerdns_core::health::overrides::NodeSelector;
@@ -141,9 +140,8 @@ impl DrillArgs {
         let config = self.server.config_path()?;
         let clone = find_clone(config);
         let loaded = ConfigLoader { working_copy: clone.as_deref(), ..ConfigLoader::new(config) }.load();
-        let loaded = loaded.map_err(|diagnostics| {
-            DrillError::Failed(render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
-        })?;
+        let loaded =
+            loaded.map_err(|diagnostics| DrillError::Failed(format_full_diagnostics(diagnostics)))?;
 
         let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
         let state_dir = &loaded.server.state;

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::cli::support::output::OutputFormat;
+use crate::cli::support::output::{OutputFormat, format_full_diagnostics};
 use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
-use steerdns_config::diagnostic::render;
 use steerdns_config::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
 use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
@@ -70,9 +69,7 @@ impl AlertTestArgs {
     /// Returns whether all tested receivers accepted the alert and its resolution.
     fn run(self) -> Result<bool, String> {
         let config = &self.config.path();
-        let read = load::read_alert_config(config)
-            .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full));
-        let (alerting, server) = read?;
+        let (alerting, server) = load::read_alert_config(config).map_err(format_full_diagnostics)?;
 
         let receivers: Vec<Arc<AlertReceiver>> = alerting.receivers.into_values().collect();
         let names: Vec<&str> = receivers.iter().map(|receiver| &*receiver.name).collect();

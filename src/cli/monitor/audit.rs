@@ -5,11 +5,10 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use crate::cli::support::control_client::{ControlClient, ControlError};
-use crate::cli::support::output::OutputFormat;
+use crate::cli::support::output::{OutputFormat, format_full_diagnostics};
 use crate::cli::support::status_text::json_str;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
-use steerdns_config::diagnostic::render;
 use steerdns_core::observability::history::entry::{format_actor, format_request_parameters};
 use steerdns_io::load;
 use steerdns_io::state;
@@ -58,9 +57,8 @@ impl AuditArgs {
                 | ControlError::PermissionDenied(message),
             ) => Err(message),
             Err(ControlError::Unreachable(_)) => {
-                let server = load::read_server_config(self.server.config_path()?).map_err(|diagnostics| {
-                    render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full)
-                })?;
+                let server =
+                    load::read_server_config(self.server.config_path()?).map_err(format_full_diagnostics)?;
                 let entries = state::read_audit_entries(&server.state, self.last);
                 entries.map_err(|error| format!("cannot read the audit log: {error}"))
             }

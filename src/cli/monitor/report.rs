@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use super::report_period::{ParsedPeriod, parse_period};
 use crate::cli::support::control_client::{ControlClient, request_json};
-use crate::cli::support::output::EXIT_USAGE;
+use crate::cli::support::output::{EXIT_USAGE, format_full_diagnostics};
 use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
-use steerdns_config::diagnostic::render;
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
 use steerdns_config::text::file_kind::FileKind;
@@ -124,8 +123,7 @@ impl ReportArgs {
 /// Best effort, because an error in steerdns.toml may be the incident being reported.
 pub(crate) fn read_server_config(server: &ControlClient) -> Result<ServerConfig, String> {
     let read = load::read_server_config_lenient(server.config_path()?);
-    read.map(|(server, _)| server)
-        .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full))
+    read.map(|(server, _)| server).map_err(format_full_diagnostics)
 }
 
 /// The server histories for one report period.

@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use steerdns_config::diagnostic::{Diagnostic, Severity, render};
+use crate::cli::support::output::format_full_diagnostics;
+use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::read::FileSystem;
 use steerdns_core::base::text::format_list;
 use steerdns_io::load::ConfigLoader;
@@ -66,7 +67,7 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
             "; move the existing zone files out of the directory, or choose another directory with `--output-dir`"
         }
     };
-    let rendered = render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Full);
+    let rendered = format_full_diagnostics(&diagnostics);
     Err(format!(
         "no files were written because the configuration would fail `steerdns check --strict`{hint}\n\n\
          {rendered}"

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::output::format_full_diagnostics;
 use super::running_demos::{is_example_config, running_demo_configs};
 use crate::cli::print_stderr_line;
 use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path};
-use steerdns_config::diagnostic::render;
-use steerdns_config::diagnostic::{Diagnostic, has_errors};
+use steerdns_config::diagnostic::has_errors;
 use steerdns_io::admin::control::{self, CallError};
 use steerdns_io::admin::responses::ChangeOutcome;
 use steerdns_io::load;
@@ -62,16 +62,13 @@ impl ControlClient {
                  configuration, or run `steerdns demo`"
             ));
         }
-        let render = |diagnostics: &[Diagnostic]| {
-            render::render_diagnostics(diagnostics, render::DiagnosticFormat::Full)
-        };
         let (server, diagnostics) =
-            load::read_server_config_lenient(config).map_err(|diagnostics| render(&diagnostics))?;
+            load::read_server_config_lenient(config).map_err(format_full_diagnostics)?;
         if has_errors(&diagnostics) {
             print_stderr_line(format_args!(
                 "{}steerdns: continuing despite these errors, because the server may still be running the \
                  last known good configuration",
-                render(&diagnostics)
+                format_full_diagnostics(&diagnostics)
             ));
         }
         Ok(control::socket_path(&server.state))

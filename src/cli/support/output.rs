@@ -1,6 +1,6 @@
 //! Output formats and exit statuses.
 
-use steerdns_config::diagnostic::render;
+use steerdns_config::diagnostic::{Diagnostic, render};
 
 /// The exit status for a usage error.
 pub(crate) const EXIT_USAGE: u8 = 2;
@@ -43,4 +43,9 @@ impl DiagnosticFormatArg {
             DiagnosticFormatArg::Json => render::DiagnosticFormat::Json,
         }
     }
+}
+
+/// Renders diagnostics with source excerpts and without color, for use in an error message.
+pub(crate) fn format_full_diagnostics(diagnostics: impl AsRef<[Diagnostic]>) -> String {
+    render::render_diagnostics(diagnostics.as_ref(), render::DiagnosticFormat::Full)
 }
