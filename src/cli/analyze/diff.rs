@@ -111,10 +111,7 @@ struct ConfigVersion {
 
 impl DiffArgs {
     pub(crate) fn run(self) -> ExitCode {
-        match self.compare_versions() {
-            Ok(code) => code,
-            Err(message) => report_failure(message),
-        }
+        self.compare_versions().unwrap_or_else(report_failure)
     }
 
     fn compare_versions(&self) -> Result<ExitCode, String> {

@@ -74,10 +74,7 @@ impl ExplainArgs {
             Ok(request) => request,
             Err(message) => return report_failure(message),
         };
-        match self.build_explanation(&request) {
-            Ok(text) => print_stdout(text),
-            Err(message) => report_failure(message),
-        }
+        self.build_explanation(&request).map_or_else(report_failure, print_stdout)
     }
 
     /// Queries the running server if possible. Otherwise, or with --down or --offline, uses the

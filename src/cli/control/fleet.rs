@@ -115,10 +115,7 @@ impl FleetArgs {
                 return change.post_and_print("/fleet/remove", &request);
             }
         };
-        match output {
-            Ok(output) => print_stdout(output),
-            Err(message) => report_failure(message),
-        }
+        output.map_or_else(report_failure, print_stdout)
     }
 }
 

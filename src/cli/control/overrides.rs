@@ -122,10 +122,7 @@ enum OverridesFormat {
 
 impl ListOverridesArgs {
     pub(crate) fn run(self) -> ExitCode {
-        match self.format_overrides() {
-            Ok(output) => print_stdout(output),
-            Err(message) => report_failure(message),
-        }
+        self.format_overrides().map_or_else(report_failure, print_stdout)
     }
 
     fn format_overrides(&self) -> Result<String, String> {

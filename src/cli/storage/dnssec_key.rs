@@ -139,10 +139,7 @@ impl KeyArgs {
                     .run_audited(&zone.server, "key", params, |access| start_rollover(&zone, data, access))
             }),
         };
-        match output {
-            Ok(output) => print_stdout(output),
-            Err(message) => report_failure(message),
-        }
+        output.map_or_else(report_failure, print_stdout)
     }
 }
 

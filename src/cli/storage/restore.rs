@@ -46,10 +46,7 @@ pub(crate) struct RestoreArgs {
 
 impl RestoreArgs {
     pub(crate) fn run(self) -> ExitCode {
-        match self.restore_backup() {
-            Ok(output) => print_stdout(output),
-            Err(message) => report_failure(message),
-        }
+        self.restore_backup().map_or_else(report_failure, print_stdout)
     }
 
     /// Verifies the backup, restores it unless --check is given, and returns the text to print.
