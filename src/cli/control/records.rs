@@ -89,11 +89,6 @@ impl RecordsArgs {
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply),
-            Err(
-                ControlError::Rejected(message)
-                | ControlError::Unconfirmed(message)
-                | ControlError::PermissionDenied(message),
-            ) => Err(message),
             Err(ControlError::Unreachable(message)) => {
                 let (server, plan) = load::ConfigLoader::new(self.server.config_path()?)
                     .load_without_geo_data()
@@ -111,6 +106,7 @@ impl RecordsArgs {
                     &plan,
                 ))
             }
+            Err(error) => Err(error.into()),
         }
     }
 

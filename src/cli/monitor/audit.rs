@@ -51,17 +51,13 @@ impl AuditArgs {
             Ok(reply) => {
                 serde_json::from_str(&reply).map_err(|_| "invalid JSON response from the server".into())
             }
-            Err(
-                ControlError::Rejected(message)
-                | ControlError::Unconfirmed(message)
-                | ControlError::PermissionDenied(message),
-            ) => Err(message),
             Err(ControlError::Unreachable(_)) => {
                 let server =
                     load::read_server_config(self.server.config_path()?).map_err(format_full_diagnostics)?;
                 let entries = state::read_audit_entries(&server.state, self.last);
                 entries.map_err(|error| format!("cannot read the audit log: {error}"))
             }
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -86,9 +86,7 @@ impl ControlClient {
         body: String,
     ) -> Result<String, ControlError> {
         let socket = self.socket_path().map_err(ControlError::Unreachable)?;
-        crate::cli::block_on(control::call_server(&socket, method, path, body))
-            .map_err(ControlError::Unreachable)?
-            .map_err(|error| ControlError::from_call(&socket, error))
+        crate::cli::block_on(request_text(&socket, method, path, body)).map_err(ControlError::Unreachable)?
     }
 
     pub(crate) fn get_json(&self, path: &str) -> Result<Value, String> {
@@ -158,16 +156,6 @@ pub(crate) enum ControlError {
     Unconfirmed(String),
 }
 
-impl ControlError {
-    fn from_call(socket: &Path, error: CallError) -> ControlError {
-        match error {
-            CallError::Io(error) => connect_error(socket, &error),
-            CallError::Rejected(message) => ControlError::Rejected(message),
-            CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),
-        }
-    }
-}
-
 impl fmt::Display for ControlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (ControlError::Unreachable(message)
@@ -199,9 +187,11 @@ pub(crate) async fn request_text(
     path: &str,
     body: String,
 ) -> Result<String, ControlError> {
-    control::call_server(socket, method, path, body)
-        .await
-        .map_err(|error| ControlError::from_call(socket, error))
+    control::call_server(socket, method, path, body).await.map_err(|error| match error {
+        CallError::Io(error) => connect_error(socket, &error),
+        CallError::Rejected(message) => ControlError::Rejected(message),
+        CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),
+    })
 }
 
 pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {
@@ -211,31 +201,16 @@ pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String>
 /// If a demo is running, the message says how to reach it.
 pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
     let display_path = socket.display();
-    let is_permission_denied = error.kind() == io::ErrorKind::PermissionDenied;
-    let message = match (is_permission_denied, running_demo_configs().first()) {
-        (true, _) => {
-            format!(
-                "permission denied for the control socket `{display_path}`: use sudo, or run this command as \
-                 the server's user"
-            )
-        }
-        (false, None) => {
-            format!(
-                "cannot connect to `{display_path}`: {error}; check that the server is running with this \
-                 configuration"
-            )
-        }
-        (false, Some(demo)) => {
-            format!(
-                "cannot connect to `{display_path}`: {error}; to connect to the running demo, use \
-                 --config {}",
-                demo.display()
-            )
-        }
-    };
-    if is_permission_denied {
-        ControlError::PermissionDenied(message)
-    } else {
-        ControlError::Unreachable(message)
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        return ControlError::PermissionDenied(format!(
+            "permission denied for the control socket `{display_path}`: use sudo, or run this command as the \
+             server's user"
+        ));
     }
+
+    let hint = match running_demo_configs().first() {
+        Some(demo) => format!("to connect to the running demo, use --config {}", demo.display()),
+        None => "check that the server is running with this configuration".into(),
+    };
+    ControlError::Unreachable(format!("cannot connect to `{display_path}`: {error}; {hint}"))
 }
