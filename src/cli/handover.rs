@@ -7,7 +7,7 @@ use rustix::process;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 
-use super::shutdown::wait_for_signal;
+use super::shutdown::StopSignals;
 use super::systemd::{self, WatchdogKeepalive};
 use steerdns_server::config::initial_config::load_initial_config;
 use steerdns_server::handover::launcher::send_signal;
@@ -19,13 +19,6 @@ const RESUME_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the runtime gets to deliver a signal that this process has already received.
 const SIGNAL_DELIVERY_TIME: Duration = Duration::from_millis(10);
 
-/// The signals that the old process handles during a handover.
-pub(super) struct HandoverSignals<'s> {
-    pub(super) term: &'s mut Signal,
-    pub(super) interrupt: &'s mut Signal,
-    pub(super) hangup: &'s mut Signal,
-}
-
 /// Returns the server with which this process continues if `successor` fails. Returns `None` if this process
 /// must exit: the handover succeeded, or it received SIGTERM or SIGINT and has no `shutdown_delay`. Any other
 /// signal is passed on to whichever process continues.
@@ -35,26 +28,24 @@ pub(super) fn complete_handover(
     config_path: &Path,
     loader: &ConfigLoadFn,
     runtime: &Runtime,
-    signals: HandoverSignals<'_>,
+    stop: &mut StopSignals,
+    hangup: &mut Signal,
 ) -> Result<Option<Server>, String> {
-    let HandoverSignals { term, interrupt, hangup } = signals;
     let keepalive = WatchdogKeepalive::start();
     let delay = server.config_receiver().borrow().shutdown_delay;
     let suspended = server.suspend();
 
-    let started = run_unless_stopped(
-        runtime,
-        suspended.start_successor(&mut successor),
-        wait_for_signal(term, interrupt),
-    );
+    let started = run_unless_stopped(runtime, suspended.start_successor(&mut successor), stop.recv());
     let mut is_stopping = started.is_none();
     let Err(reason) = started.unwrap_or_else(|| Err("the server is shutting down".into())) else {
         drop(keepalive);
         let pid = successor.pid();
         suspended.retire(successor, systemd::notify_main_pid);
-        for (received, signal) in
-            [(hangup, process::Signal::HUP), (term, process::Signal::TERM), (interrupt, process::Signal::INT)]
-        {
+        for (received, signal) in [
+            (hangup, process::Signal::HUP),
+            (&mut stop.term, process::Signal::TERM),
+            (&mut stop.interrupt, process::Signal::INT),
+        ] {
             if runtime
                 .block_on(async { tokio::time::timeout(SIGNAL_DELIVERY_TIME, received.recv()).await })
                 .is_ok()
@@ -86,7 +77,7 @@ pub(super) fn complete_handover(
         }
         let pause =
             async { tokio::time::sleep(if is_stopping { delay } else { RESUME_RETRY_INTERVAL }).await };
-        let is_signaled = run_unless_stopped(runtime, pause, wait_for_signal(term, interrupt)).is_none();
+        let is_signaled = run_unless_stopped(runtime, pause, stop.recv()).is_none();
         if std::mem::replace(&mut is_stopping, is_signaled) {
             break;
         }

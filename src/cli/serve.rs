@@ -1,6 +1,5 @@
 //! `steerdns serve`: runs the nameserver and handles its signals.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,8 +8,9 @@ use rustix::process::Signal;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use super::handover::{HandoverSignals, complete_handover};
-use super::{ConfigArgs, fd_store, report_failure, shutdown, systemd};
+use super::handover::complete_handover;
+use super::shutdown::{StopSignals, signal_error, wait_for_shutdown};
+use super::{ConfigArgs, fd_store, report_failure, systemd};
 use steerdns_io::admin::backend::AuditContext;
 use steerdns_io::admin::requests::ReloadRequest;
 use steerdns_io::load;
@@ -81,16 +81,14 @@ fn run_server(config: PathBuf, logs: &LogHandle, sockets: &Arc<SocketPool>) -> R
     };
     let mut server = server.map_err(|error| error.to_string())?;
 
-    let mut term = signal(SignalKind::terminate()).map_err(signal_error)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
+    let mut signals = StopSignals::new()?;
     let result = loop {
-        let stop = shutdown::wait_for_shutdown(&server, &mut term, &mut interrupt);
+        let stop = wait_for_shutdown(&server, &mut signals);
         let successor = match serve(&server, &program, logs, &runtime, &mut hangup, stop) {
             Ok(Some(successor)) => successor,
             result => break result.map(drop),
         };
-        let signals = HandoverSignals { term: &mut term, interrupt: &mut interrupt, hangup: &mut hangup };
-        match complete_handover(server, successor, &config, &loader, &runtime, signals)? {
+        match complete_handover(server, successor, &config, &loader, &runtime, &mut signals, &mut hangup)? {
             Some(resumed) => server = resumed,
             None => return Ok(()),
         }
@@ -193,8 +191,4 @@ fn serve(
                 responses; this is a bug".into()),
         }
     })
-}
-
-fn signal_error(error: io::Error) -> String {
-    format!("cannot install signal handlers: {error}")
 }

@@ -16,13 +16,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use self::dirs::DemoDir;
 use self::mock_cluster::{MockNodeKey, MockNodeSet};
 use self::mock_node::MockNodeState;
 use self::viewers::Audience;
+use super::shutdown::StopSignals;
 use super::{print_stdout, report_failure};
 use crate::cli::support::running_demos::running_demo_configs;
 use steerdns_config::clusters::selectors::resolve_selector;
@@ -215,11 +215,7 @@ fn exe_outside_path() -> Option<PathBuf> {
 /// Runs the commands typed on standard input until `quit` or a signal.
 async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, demo_dir: &DemoDir) {
     let mut lines = spawn_stdin_reader();
-    let (Ok(mut term), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return;
-    };
+    let Ok(mut signals) = StopSignals::new() else { return };
 
     let mut reading = true;
     let mut watch: surge::Watch<'_> = Box::pin(std::future::pending());
@@ -230,8 +226,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
                 continue;
             }
             line = lines.recv(), if reading => line,
-            _ = term.recv() => return,
-            _ = interrupt.recv() => return,
+            () = signals.recv() => return,
         };
         let Some(line) = line else {
             reading = false; // Standard input is closed. Keep serving until a signal arrives.
@@ -263,8 +258,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
                 let directory = config.parent().unwrap_or(&config);
                 tokio::select! {
                     () = learn::run_learn_demo(server, directory) => continue,
-                    _ = term.recv() => return,
-                    _ = interrupt.recv() => return,
+                    () = signals.recv() => return,
                 }
             }
             (Some("quit" | "exit"), None) => return,
@@ -280,8 +274,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
 
         tokio::select! {
             () = change_node_state(server, nodes, key, state) => {}
-            _ = term.recv() => return,
-            _ = interrupt.recv() => return,
+            () = signals.recv() => return,
         }
     }
 }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::DrillError;
 use super::dns_client::{DrillClient, DrillQuery};
 use super::report::{DrillQueryStats, LiveDrillReport, RECOVERY_TIMEOUT};
 use super::scheduled::DrillRunOutcome;
+use crate::cli::shutdown::StopSignals;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::ImpactFormat;
@@ -157,31 +157,6 @@ impl DrillControl {
 
     async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
         request_json(&self.0, method, path, String::new()).await
-    }
-}
-
-/// Listens for Ctrl-C and SIGTERM, which stop the drill.
-struct StopSignals {
-    interrupt: tokio::signal::unix::Signal,
-    term: tokio::signal::unix::Signal,
-}
-
-impl StopSignals {
-    /// Installs handlers for SIGINT and SIGTERM, which then no longer end the process.
-    fn new() -> Result<StopSignals, String> {
-        let signal_error = |error: io::Error| format!("cannot install signal handlers: {error}");
-        let listen = |kind| signal(kind).map_err(signal_error);
-        Ok(StopSignals {
-            interrupt: listen(SignalKind::interrupt())?,
-            term: listen(SignalKind::terminate())?,
-        })
-    }
-
-    async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.term.recv() => {}
-        }
     }
 }
 
