@@ -279,6 +279,12 @@ fn report_failure(message: impl std::fmt::Display) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// Like [`report_failure`], but returns the exit status for a usage error.
+fn report_usage_error(message: impl std::fmt::Display) -> ExitCode {
+    report_failure(message);
+    ExitCode::from(2)
+}
+
 fn encode_query<'w>(pairs: impl IntoIterator<Item = (&'w str, &'w str)>) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
-use super::{print_stderr_line, print_stdout, report_failure};
+use super::{print_stderr_line, print_stdout, report_failure, report_usage_error};
 use crate::cli::analyze::answer_weights::AnswerWeights;
 use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
@@ -27,7 +27,7 @@ use crate::cli::analyze::simulation::{
 };
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
-use crate::cli::support::output::{EXIT_USAGE, ImpactFormat, format_full_diagnostics};
+use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::report::ImpactReport;
@@ -109,17 +109,13 @@ impl From<String> for DrillError {
 impl DrillArgs {
     /// Returns exit status 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
-        let usage = |message| {
-            report_failure(message);
-            ExitCode::from(EXIT_USAGE)
-        };
         let failure = |message: String| {
             report_failure(&message);
             DrillRunOutcome { faults: vec![message], ..DrillRunOutcome::default() }
         };
         let period = match self.scheduled.prepare(self.real.is_requested()) {
             Ok(period) => period,
-            Err(message) => return usage(message),
+            Err(message) => return report_usage_error(message),
         };
         let outcome = match self.real.is_requested() {
             true => self.real.run(&self.server, &self.kill, self.format),
@@ -127,7 +123,7 @@ impl DrillArgs {
         };
         let outcome = match outcome {
             Ok(outcome) => outcome,
-            Err(DrillError::Usage(message)) => return usage(message),
+            Err(DrillError::Usage(message)) => return report_usage_error(message),
             Err(DrillError::Canceled) => {
                 DrillRunOutcome { is_canceled: true, ..failure("drill canceled before it started".into()) }
             }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::report_period::{ParsedPeriod, parse_period};
 use crate::cli::support::control_client::{ControlClient, request_json};
-use crate::cli::support::output::{EXIT_USAGE, format_full_diagnostics};
-use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure};
+use crate::cli::support::output::format_full_diagnostics;
+use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure, report_usage_error};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
 use steerdns_config::text::file_kind::FileKind;
@@ -79,10 +79,7 @@ impl ReportArgs {
         let ParsedPeriod { period, offset_secs } =
             match parse_period(&self.since, self.until.as_deref(), unix_now()) {
                 Ok(parsed) => parsed,
-                Err(message) => {
-                    report_failure(message);
-                    return ExitCode::from(EXIT_USAGE);
-                }
+                Err(message) => return report_usage_error(message),
             };
         let histories = match self.collect_histories(period) {
             Ok(histories) => histories,

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::{init_files, init_prompts};
 use crate::cli::support::table::format_table;
-use crate::cli::{PACKAGED_CONFIG_DIR, print_stderr_line, print_stdout, report_failure};
+use crate::cli::{PACKAGED_CONFIG_DIR, print_stderr_line, print_stdout, report_failure, report_usage_error};
 use steerdns_config::clusters::location::format_point;
 use steerdns_config::diagnostic::render;
 use steerdns_config::init::{CommentLanguage, InitCluster, InitConfig, InitLocation, InitService, input};
@@ -93,12 +93,12 @@ impl InitArgs {
         let has_required_flags = self.zone.is_some() && !self.clusters.is_empty();
         let mut starter = match self.starter_from_flags() {
             Ok(_) if !has_required_flags && !io::stdin().is_terminal() => {
-                return report_usage_error(&format!(
+                return report_usage_error(format!(
                     "--zone and --cluster are required when standard input is not a terminal\n\n{EXAMPLES}"
                 ));
             }
             Ok(starter) => starter,
-            Err(message) => return report_usage_error(&message),
+            Err(message) => return report_usage_error(message),
         };
         match self.generate_files(&mut starter, has_required_flags) {
             Ok(report) => print_stdout(report + &self.format_next_steps(&starter)),
@@ -292,9 +292,4 @@ impl InitArgs {
              records{examples}:\n\n{records}"
         )
     }
-}
-
-fn report_usage_error(message: &str) -> ExitCode {
-    report_failure(message);
-    ExitCode::from(2)
 }

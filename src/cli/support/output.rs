@@ -1,9 +1,6 @@
-//! Output formats and exit statuses.
+//! Output formats.
 
 use steerdns_config::diagnostic::{Diagnostic, render};
-
-/// The exit status for a usage error.
-pub(crate) const EXIT_USAGE: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 pub(crate) enum OutputFormat {
