@@ -120,7 +120,7 @@ impl DiffArgs {
         let mut new = match &self.new {
             Some(new) => self.load_version(new, earlier)?,
             None => {
-                self.load_files(&self.config.path(), self.working_copy(), local_file_system(), earlier)?
+                self.load_files(&self.config.path(), self.tree.as_deref(), local_file_system(), earlier)?
             }
         };
         let server = ControlClient::new(self.config.explicit_path.clone());
@@ -186,11 +186,6 @@ impl DiffArgs {
         Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Returns the `--tree` directory: a working copy of the Git repository that the zones come from.
-    fn working_copy(&self) -> Option<&Path> {
-        self.tree.as_deref()
-    }
-
     /// Nameservers reject an invalid commit, so its repair is compared with the last valid one. A note then says so.
     fn load_old_version(&self) -> Result<(ConfigVersion, Option<String>), String> {
         let error = match self.load_version(&self.old, None) {
@@ -223,7 +218,7 @@ impl DiffArgs {
         if path.is_file() {
             return self.load_files(path, None, local_file_system(), earlier);
         }
-        let directory = self.working_copy().unwrap_or(parent_directory(config));
+        let directory = self.tree.as_deref().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
             .map_err(|error| format!("cannot read `{}`: {error}", directory.display()))?;
         let revision = GitRevision::open(&directory, name)?;

@@ -27,7 +27,7 @@ pub(crate) struct LiveServer {
 
 impl LiveServer {
     pub(crate) fn fetch(server: &ControlClient) -> Result<LiveServer, String> {
-        Ok(LiveServer { state: server.get_typed("/live-state")?, plan: server.get_json("/plan")? })
+        Ok(LiveServer { state: server.get_typed("/live-state")?, plan: server.get_typed("/plan")? })
     }
 
     pub(crate) fn inventory_nodes(&self) -> StoredNodes {

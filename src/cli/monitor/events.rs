@@ -45,7 +45,7 @@ impl EventsArgs {
         if !self.follow {
             // Request extra events, because some will be filtered out.
             let count = if self.shows_all_events() { self.last } else { self.last.max(MAX_DASHBOARD_EVENTS) };
-            let events = match self.server.get_json(&format!("/events?last={count}")) {
+            let events = match self.server.get_typed::<Value>(&format!("/events?last={count}")) {
                 Ok(events) => events.as_array().cloned().unwrap_or_default(),
                 Err(message) => return report_failure(message),
             };

@@ -41,7 +41,7 @@ impl NodesArgs {
         let query = encode_query(self.target.iter().map(|target| ("target", &**target)));
         let path = format!("/nodes?{query}");
         if self.format == OutputFormat::Json {
-            return match self.server.get_json(&path) {
+            return match self.server.get_typed::<serde_json::Value>(&path) {
                 Ok(nodes) => print_stdout(serde_json::to_string_pretty(&nodes).unwrap_or_default() + "\n"),
                 Err(message) => report_failure(message),
             };

@@ -6,7 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::output::format_full_diagnostics;
 use super::running_demos::{is_example_config, running_demo_configs};
@@ -87,10 +86,6 @@ impl ControlClient {
     ) -> Result<String, ControlError> {
         let socket = self.socket_path().map_err(ControlError::Unreachable)?;
         crate::cli::block_on(request_text(&socket, method, path, body)).map_err(ControlError::Unreachable)?
-    }
-
-    pub(crate) fn get_json(&self, path: &str) -> Result<Value, String> {
-        self.get_typed(path)
     }
 
     pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
