@@ -1,7 +1,6 @@
 //! Converts gdnsd geoip maps, which assign lists of datacenters to locations and networks, into rules.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::IpAddr;
 
 use crate::model::ImportedRule;
@@ -32,17 +31,6 @@ enum MapKeyError {
     /// The key is unknown, or has no equivalent in rules.
     Unsupported { message: String, hint: &'static str },
 }
-
-impl fmt::Display for MapKeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MapKeyError::PseudoCountry => f.write_str("obsolete pseudo-country code"),
-            MapKeyError::Unsupported { message, .. } => f.write_str(message),
-        }
-    }
-}
-
-impl std::error::Error for MapKeyError {}
 
 /// The geographic area that a level of the map represents.
 #[derive(Clone, Copy)]
