@@ -172,17 +172,9 @@ fn build_service(
     }
     let ResolvedResource { name, sites, rules, ecs, state_change_secs } =
         resources.resolve_reference(reference, &entry.span, diagnostics)?;
-    Some(ImportedService {
-        owner: entry.owner.clone(),
-        span: entry.span.clone(),
-        part_spans: Vec::new(),
-        has_omitted_fallback: false,
-        policy_name: name,
-        ttl_secs: effective_ttl_secs(entry, state_change_secs),
-        ecs,
-        sites,
-        rules,
-    })
+    let service =
+        ImportedService::new(entry.owner.clone(), effective_ttl_secs(entry, state_change_secs), &entry.span);
+    Some(ImportedService { policy_name: name, ecs, sites, rules, ..service })
 }
 
 /// Returns the TTL that gdnsd serves while all nodes are up: `state_change_secs`, clamped to the record's

@@ -23,8 +23,6 @@ use steerdns_core::topology::geo::location::{Continent, Country, Prefix, Subdivi
 
 /// The default of `ttl`, the TTL of mod-geoip responses.
 const DEFAULT_GEOIP_TTL_SECS: u32 = 60;
-/// Everything in a mod-geoip file affects responses.
-const LEDGER_RULES: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
 const SKIPPED_ENTRY_HINT: &str = "the entry is not imported";
 
 /// Adds a service for each name in the file that the mod-geoip section `module` refers to.
@@ -43,7 +41,7 @@ pub(super) fn add_geoip_services(
         Err(diagnostic) => return diagnostics.push(diagnostic),
     };
 
-    loader.ledger.track(&names, &LEDGER_RULES);
+    loader.ledger.track(&names, &LedgerRules::STRICT);
     // Knot requires the keys of each entry to match the mode, so they imply it.
     module.get("mode").into_iter().for_each(SourceValue::consume);
     names.warn_non_integers(&["weight"], diagnostics);

@@ -21,9 +21,6 @@ use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::rules::ClientMatch;
 use steerdns_core::topology::geo::location::{Continent, Prefix};
 
-/// Everything in a file of the geoip backend affects responses.
-const LEDGER_RULES: LedgerRules = LedgerRules { irrelevant: &[], unset_values: &[] };
-
 /// Also imports the zones in the file's `zones_dir`.
 pub(super) fn import_zones(
     source: &Arc<SourceFile>,
@@ -35,7 +32,7 @@ pub(super) fn import_zones(
         Ok(root) => root,
         Err(diagnostic) => return diagnostics.push(diagnostic),
     };
-    loader.ledger.track(&root, &LEDGER_RULES);
+    loader.ledger.track(&root, &LedgerRules::STRICT);
     let directory_zones =
         root.get("zones_dir").map(|setting| load_zones_dir(setting, loader, diagnostics)).unwrap_or_default();
     let listed = root.get("domains").map(SourceValue::elements).unwrap_or_default();
@@ -89,7 +86,7 @@ fn load_zones_dir(
             .map_err(|reason| Diagnostic::warning(setting.span.clone(), reason))?;
         let root = yaml::parse_first_document(&source)?;
         if root.get("zone").is_some() {
-            loader.ledger.track(&root, &LEDGER_RULES);
+            loader.ledger.track(&root, &LedgerRules::STRICT);
         }
         root.get("zone").cloned().ok_or_else(|| Diagnostic::warning(root.span, "missing required key `zone`"))
     };

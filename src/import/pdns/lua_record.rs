@@ -27,21 +27,12 @@ pub(super) fn build_service(
         diagnostics.push(Diagnostic::warning(entry.span.clone(), message).with_hint(hint).omitting(1));
         None
     };
+    let own_ttl_secs = entry.ttl.as_ref().and_then(|ttl| parse_seconds(ttl).ok());
+    let ttl_secs = own_ttl_secs.or(entry.default_ttl_secs).unwrap_or(3600);
     let service = |sites, rules| ImportedService {
-        owner: owner.clone(),
-        span: entry.span.clone(),
-        part_spans: Vec::new(),
-        has_omitted_fallback: false,
-        policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
-        ttl_secs: entry
-            .ttl
-            .as_ref()
-            .and_then(|ttl| parse_seconds(ttl).ok())
-            .or(entry.default_ttl_secs)
-            .unwrap_or(3600),
-        ecs: true,
         sites,
         rules,
+        ..ImportedService::new(owner.clone(), ttl_secs, &entry.span)
     };
 
     if entry.type_name == "ALIAS" {

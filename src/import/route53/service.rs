@@ -42,16 +42,12 @@ impl Route53Converter<'_> {
             if sites.iter().all(|site| site.nodes.is_empty()) {
                 continue;
             }
+            let ttl_secs = self.min_ttl_secs.get().unwrap_or(ALIAS_TTL_SECS);
             let service = ImportedService {
-                owner: owner.clone(),
-                span: first.span.clone(),
                 part_spans: records.iter().map(|record| record.span.clone()).collect(),
-                policy_name: owner.to_string().split('.').next().unwrap_or_default().into(),
-                ttl_secs: self.min_ttl_secs.get().unwrap_or(ALIAS_TTL_SECS),
-                ecs: true,
                 sites,
                 rules,
-                has_omitted_fallback: false,
+                ..ImportedService::new(owner.clone(), ttl_secs, &first.span)
             };
             add_service(&mut services, service, diagnostics);
         }
