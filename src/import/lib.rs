@@ -129,6 +129,10 @@ pub struct ImportOutput {
     pub summary: ImportSummary,
 }
 
+/// Imports one file and those that it names. Fails if nothing can be imported from it.
+type FileImporter<'a> =
+    dyn Fn(&Path, &ImportFileLoader<'_>, &mut Vec<Diagnostic>) -> Result<ImportModel, Diagnostic> + 'a;
+
 /// Converts `files`, and the files they reference. Fails with all diagnostics if any of them is an error.
 pub fn import_config(
     format: ImportFormat,
@@ -141,19 +145,19 @@ pub fn import_config(
     let view = options.view.as_deref();
     let mut diagnostics = Vec::new();
 
-    let mut import_each =
-        |read: &dyn Fn(&Path, &ImportFileLoader<'_>, &mut Vec<Diagnostic>) -> ImportModel| {
-            let mut merged = ImportModel::default();
-            for file in files {
-                loader.set_config_path(file, current_dir);
-                let imported = read(file, &loader, &mut diagnostics);
-                merged.zones.extend(imported.zones);
-                merged.databases.extend(
-                    imported.databases.into_iter().map(|(path, exists)| (loader.resolve_file(&path), exists)),
-                );
-            }
-            merged
-        };
+    let mut import_each = |read: &FileImporter<'_>| {
+        let mut merged = ImportModel::default();
+        for file in files {
+            loader.set_config_path(file, current_dir);
+            let imported = read(file, &loader, &mut diagnostics);
+            let imported = imported.map_err(|error| diagnostics.push(error)).unwrap_or_default();
+            merged.zones.extend(imported.zones);
+            merged.databases.extend(
+                imported.databases.into_iter().map(|(path, exists)| (loader.resolve_file(&path), exists)),
+            );
+        }
+        merged
+    };
     let mut model = match format {
         ImportFormat::Gdnsd => import_each(&gdnsd::import_file),
         ImportFormat::Knot => import_each(&knot::import_file),

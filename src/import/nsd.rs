@@ -54,16 +54,13 @@ pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
-) -> ImportModel {
+) -> Result<ImportModel, Diagnostic> {
     let mut clauses = Vec::new();
     let mut model = ImportModel::default();
     let mut settings = UnsupportedSettings::default();
-    if let Err(diagnostic) = load_with_includes(config, loader, &mut clauses, 0, diagnostics) {
-        diagnostics.push(diagnostic);
-        return model;
-    }
+    load_with_includes(config, loader, &mut clauses, 0, diagnostics)?;
 
-    let Some(span) = clauses.first().map(|clause| clause.key_span.clone()) else { return model };
+    let Some(span) = clauses.first().map(|clause| clause.key_span.clone()) else { return Ok(model) };
     let root = SourceValue::new(span, SourceContent::Table(clauses));
     loader.ledger.track(&root, &LEDGER_RULES);
 
@@ -122,7 +119,7 @@ pub(super) fn import_file(
     }
 
     settings.report(diagnostics);
-    model
+    Ok(model)
 }
 
 /// Returns a zone's settings in order, with each `include-pattern` expanded. An unknown pattern is left

@@ -55,20 +55,11 @@ pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
-) -> ImportModel {
+) -> Result<ImportModel, Diagnostic> {
     let nested = config.join("config");
     let config: PathBuf = if loader.exists(&nested) { nested } else { config.into() };
-    let root = loader
-        .read_text(&config)
-        .map_err(Diagnostic::global_error)
-        .and_then(|source| vscf::parse_vscf(&source, loader));
-    let root = match root {
-        Ok(root) => root,
-        Err(diagnostic) => {
-            diagnostics.push(diagnostic);
-            return ImportModel::default();
-        }
-    };
+    let source = loader.read_text(&config).map_err(Diagnostic::global_error)?;
+    let root = vscf::parse_vscf(&source, loader)?;
 
     loader.ledger.track(&root, &LEDGER_RULES);
     root.get("options").into_iter().for_each(SourceValue::recognize_table);
@@ -145,7 +136,7 @@ pub(super) fn import_file(
     }
 
     model.databases = resources.into_databases();
-    model
+    Ok(model)
 }
 
 /// Unlike the other settings of a listener, the PROXY protocol decides where clients are located.

@@ -56,12 +56,9 @@ pub(super) fn import_file(
     config: &Path,
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
-) -> ImportModel {
+) -> Result<ImportModel, Diagnostic> {
     let mut files = Vec::new();
-    if let Err(diagnostic) = load_with_includes(config, loader, &mut files, 0, diagnostics) {
-        diagnostics.push(diagnostic);
-        return ImportModel::default();
-    }
+    load_with_includes(config, loader, &mut files, 0, diagnostics)?;
 
     // A section can appear several times, in several files.
     let section = |name: &str| -> Vec<&SourceValue> {
@@ -166,7 +163,7 @@ pub(super) fn import_file(
     }
 
     settings.report(diagnostics);
-    model
+    Ok(model)
 }
 
 fn find_item<'v>(items: &[&'v SourceValue], id: &str) -> Option<&'v SourceValue> {

@@ -48,16 +48,10 @@ pub(super) fn import_file(
     current_dir: &Path,
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
-) -> ImportModel {
+) -> Result<ImportModel, Diagnostic> {
     let mut model = ImportModel::default();
-    let loaded = loader.read_text(file).map_err(Diagnostic::global_error);
-    let root = match loaded.and_then(|source| yaml::parse_with_includes(&source, loader)) {
-        Ok(root) => root,
-        Err(diagnostic) => {
-            diagnostics.push(diagnostic);
-            return model;
-        }
-    };
+    let source = loader.read_text(file).map_err(Diagnostic::global_error)?;
+    let root = yaml::parse_with_includes(&source, loader)?;
 
     // A zone can have a record that is named `providers`.
     let is_record = |value: &SourceValue| value.peek_str("type").is_some();
@@ -72,7 +66,7 @@ pub(super) fn import_file(
         };
         let zone_files = OctoDnsZoneFiles { files: vec![part], targets: None };
         model.zones.extend(zone::import_zone(&name, &span, &zone_files, loader, diagnostics));
-        return model;
+        return Ok(model);
     }
 
     root.warn_non_integers(&["default_ttl"], diagnostics);
@@ -107,7 +101,7 @@ pub(super) fn import_file(
         }
     }
     config.consume_unused_providers();
-    model
+    Ok(model)
 }
 
 /// Returns the ASCII (Punycode) form of a domain name, as octoDNS publishes it, or else `name` unchanged.

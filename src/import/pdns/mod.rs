@@ -55,14 +55,8 @@ pub(super) fn import_file(
     view: Option<&str>,
     loader: &ImportFileLoader<'_>,
     diagnostics: &mut Vec<Diagnostic>,
-) -> ImportModel {
-    let source = match loader.read_text(file) {
-        Ok(source) => source,
-        Err(reason) => {
-            diagnostics.push(Diagnostic::global_error(reason));
-            return ImportModel::default();
-        }
-    };
+) -> Result<ImportModel, Diagnostic> {
+    let source = loader.read_text(file).map_err(Diagnostic::global_error)?;
     let dialect = if format == ImportFormat::Bind {
         ZoneDialect { vendor_types: DIALECT.vendor_types, ..ZoneDialect::default() }
     } else {
@@ -87,11 +81,11 @@ pub(super) fn import_file(
         let hint = "if this is a zone file, add an SOA record, such as \
              `@ SOA ns1.example.com. hostmaster.example.com. 1 1h 15m 2w 5m`, and the zone's NS records";
         let message = "no zone found: the file has neither an SOA record nor a `zone` statement";
-        diagnostics.push(Diagnostic::error(span, message).with_hint(hint));
+        return Err(Diagnostic::error(span, message).with_hint(hint));
     } else {
         importer.import_pdns_conf(&source, &mut model, diagnostics);
     }
-    model
+    Ok(model)
 }
 
 impl PdnsImporter<'_> {
