@@ -25,68 +25,52 @@ pub(super) fn convert_service_type(
         return None;
     };
 
-    let unsupported = |problem: &str, hint: &str| {
-        let diagnostic = service_type
-            .reject(format!("service type `{}` is not imported: {problem}", format_value(type_name)), hint);
-        Some(diagnostic)
+    let mut unsupported = |problem: &str, hint: &str| {
+        let message = format!("service type `{}` is not imported: {problem}", format_value(type_name));
+        diagnostics.push(service_type.reject(message, hint));
+        None
     };
 
     let seconds = |key, default| service_type.get_number::<u64>(key).unwrap_or(default).clamp(1, 255);
     let interval = seconds("interval", 10);
     let timeout = service_type.get_number::<f64>("timeout").filter(|timeout| timeout.is_finite());
     let timeout = timeout.map(|timeout| timeout.clamp(0.05, 255.0));
+    let fall = service_type.get_number("down_thresh").unwrap_or(10);
+    let rise = service_type.get_number("up_thresh").unwrap_or(20);
 
-    let mut port = service_type.get_number::<u16>("port");
-    let (kind, warning) = match service_type.get_str("plugin").unwrap_or_default() {
-        "http_status" => {
-            port = port.or(Some(80));
-            (Some(CheckKind::Http(convert_http_status(service_type))), None)
+    let port = service_type.get_number::<u16>("port");
+    let (kind, port) = match (service_type.get_str("plugin").unwrap_or_default(), port) {
+        ("http_status", _) => (CheckKind::Http(convert_http_status(service_type)), port.unwrap_or(80)),
+        ("tcp_connect", Some(port)) => (CheckKind::Tcp, port),
+        ("tcp_connect", None) => return unsupported("`port` is not set", "add a health check manually"),
+        ("extmon", _) => {
+            let Some(command) = convert_extmon_command(service_type) else {
+                return unsupported(
+                    "`cmd` does not start with an absolute path, or contains `${`",
+                    "add an `exec` health check manually",
+                );
+            };
+            let check = ExecCheck {
+                command,
+                load_label: "load".into(),
+                unknown_is_failure: true,
+                expected_statuses: Vec::new(),
+            };
+            (CheckKind::Exec(check), 0)
         }
-        "tcp_connect" => (
-            port.map(|_| CheckKind::Tcp),
-            port.is_none().then(|| unsupported("`port` is not set", "add a health check manually")).flatten(),
-        ),
-        "extmon" => {
-            port = Some(0);
-            match convert_extmon_command(service_type) {
-                Some(command) => (
-                    Some(CheckKind::Exec(ExecCheck {
-                        command,
-                        load_label: "load".into(),
-                        unknown_is_failure: true,
-                        expected_statuses: Vec::new(),
-                    })),
-                    None,
-                ),
-                None => (
-                    None,
-                    unsupported(
-                        "`cmd` does not start with an absolute path, or contains `${`",
-                        "add an `exec` health check manually",
-                    ),
-                ),
-            }
-        }
-        "static" | "null" => (None, None),
-        "extfile" => (
-            None,
-            unsupported(
+        ("static" | "null", _) => return None,
+        ("extfile", _) => {
+            return unsupported(
                 "the `extfile` plugin is not supported",
                 "add an `exec` health check that reads the status file, or probe the nodes directly",
-            ),
-        ),
-        _ => (None, unsupported("unknown plugin", "add an `exec` health check manually")),
+            );
+        }
+        _ => return unsupported("unknown plugin", "add an `exec` health check manually"),
     };
-    diagnostics.extend(warning);
 
-    let fall = service_type.get_number("down_thresh").unwrap_or(10);
     let timeout = timeout.map_or(Duration::from_secs(interval) / 2, Duration::from_secs_f64);
     let interval = Duration::from_secs(interval);
-    let rise = service_type.get_number("up_thresh").unwrap_or(20);
-    let check = HealthCheck {
-        rise,
-        ..build_check(type_name, kind?, port.unwrap_or_default(), (interval, timeout, fall))
-    };
+    let check = HealthCheck { rise, ..build_check(type_name, kind, port, (interval, timeout, fall)) };
     let detection_time = interval * fall.min(65_535) + timeout;
     Some(ImportedProbe { check, span: service_type.span.clone(), detection_time })
 }
