@@ -13,6 +13,7 @@ use super::model::{
 };
 use super::zonefile;
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 use steerdns_core::topology::cluster::IpFamily;
@@ -100,7 +101,7 @@ impl FlatteningIndex {
             if record.rtype == rtype::CNAME {
                 records.alias = zonefile::cname_target(record);
             }
-            let address = zonefile::record_address(record);
+            let address = parse_address(record.rtype, &record.rdata);
             if address.is_some() || records.alias.is_some() {
                 records.ttl_secs = Some(records.ttl_secs.unwrap_or(u32::MAX).min(record.ttl_secs));
             }

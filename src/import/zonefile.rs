@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,6 +22,7 @@ use steerdns_config::zonefile::{
     VendorRecord, ZoneDialect, ZoneFile, parse_zone_file, parse_zone_file_with_dialect,
 };
 use steerdns_core::base::text::encode_hex;
+use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::{Record, rtype};
 
@@ -159,7 +159,7 @@ pub(super) fn take_address_records(
             rtype::CNAME => {
                 cname_target(record).map(|name| ImportedNode::from_hostname("", name, zone.span.clone()))
             }
-            _ => record_address(record).map(|address| ImportedNode::new("", address)),
+            _ => parse_address(record.rtype, &record.rdata).map(|address| ImportedNode::new("", address)),
         };
         let Some(node) = node else { continue };
         nodes.push(node);
@@ -227,10 +227,7 @@ pub(super) fn format_record(record: &Record) -> (String, String) {
         return (record_type, data);
     }
     let data = format_structured_rdata(record).unwrap_or(data);
-    let source =
-        Arc::new(SourceFile { path: "record".into(), text: format!("a. 60 {record_type} {data}\n") });
-    let reparsed =
-        parse_zone_file(&source, &Name::root(), &mut |_, _| Err(String::new()), &mut Vec::new()).records;
+    let (reparsed, _) = parse_generated(format!("a. 60 {record_type} {data}\n"), &Name::root());
     if reparsed.first().is_some_and(|reparsed| reparsed.rdata == record.rdata) {
         return (record_type, data);
     }
@@ -242,14 +239,6 @@ pub(super) fn format_record(record: &Record) -> (String, String) {
 pub(super) fn format_txt_strings(text: &str) -> String {
     let parts: Vec<String> = text.as_bytes().chunks(255).map(quote_character_string).collect();
     if parts.is_empty() { quote_character_string(&[]) } else { parts.join(" ") }
-}
-
-pub(super) fn record_address(record: &Record) -> Option<IpAddr> {
-    match record.rtype {
-        rtype::A => <[u8; 4]>::try_from(&*record.rdata).ok().map(IpAddr::from),
-        rtype::AAAA => <[u8; 16]>::try_from(&*record.rdata).ok().map(IpAddr::from),
-        _ => None,
-    }
 }
 
 pub(super) fn cname_target(record: &Record) -> Option<Name> {
@@ -356,15 +345,8 @@ fn render_original(zone: &ImportedZone) -> Option<String> {
     text += source.text.get(offset..)?;
     let with_ttl = default_ttl_secs.map(|ttl_secs| format!("$TTL {ttl_secs}\n{text}"));
     std::iter::once(text).chain(with_ttl).find(|text| {
-        let source = Arc::new(SourceFile { path: source.path.clone(), text: text.clone() });
-        let mut zone_diagnostics = Vec::new();
-        let reparsed = parse_zone_file(
-            &source,
-            &zone.origin,
-            &mut |_, _| Err("`$INCLUDE` is not supported in a generated zone file".into()),
-            &mut zone_diagnostics,
-        );
-        !has_errors(&zone_diagnostics) && reparsed.records == zone.records
+        let (records, error) = parse_generated(text.clone(), &zone.origin);
+        error.is_none() && records == zone.records
     })
 }
 
@@ -374,18 +356,24 @@ pub(super) fn render_zone_file(zone: &ImportedZone, banner: &str) -> Result<Stri
         return Ok(format!("; {banner}\n{text}"));
     }
     let text = render_records(zone, banner);
-    let source = Arc::new(SourceFile { path: "records".into(), text });
-    let mut zone_diagnostics = Vec::new();
-    parse_zone_file(
-        &source,
-        &zone.origin,
-        &mut |_, _| Err("`$INCLUDE` is not supported in a generated zone file".into()),
-        &mut zone_diagnostics,
-    );
-    match zone_diagnostics.into_iter().find(|diagnostic| diagnostic.severity == Severity::Error) {
+    let (_, error) = parse_generated(text.clone(), &zone.origin);
+    match error {
         Some(diagnostic) => Err(Diagnostic { span: Some(zone.span.clone()), related: None, ..diagnostic }),
-        None => Ok(source.text.clone()),
+        None => Ok(text),
     }
+}
+
+/// Parses master file text that the import generated. Returns the records and the first error.
+fn parse_generated(text: String, origin: &Name) -> (Vec<Record>, Option<Diagnostic>) {
+    let source = Arc::new(SourceFile { path: "records".into(), text });
+    let mut diagnostics = Vec::new();
+    let parsed = parse_zone_file(
+        &source,
+        origin,
+        &mut |_, _| Err("`$INCLUDE` is not supported in a generated zone file".into()),
+        &mut diagnostics,
+    );
+    (parsed.records, diagnostics.into_iter().find(|diagnostic| diagnostic.severity == Severity::Error))
 }
 
 /// Writes `banner` as a leading comment, and the apex records first.

@@ -21,6 +21,7 @@ use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;
 use steerdns_config::zonefile::ZoneDialect;
 use steerdns_config::zonefile::ttl::parse_seconds;
+use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
 
 /// The start of the comment that holds a record's routing policy.
@@ -93,7 +94,7 @@ pub(super) fn import_zone(
     // Aliases can also point to static addresses.
     let mut static_sets = BTreeMap::<_, Vec<Json>>::new();
     for (record, address) in
-        zone.records.iter().filter_map(|record| Some((record, zonefile::record_address(record)?)))
+        zone.records.iter().filter_map(|record| Some((record, parse_address(record.rtype, &record.rdata)?)))
     {
         let key = (record.owner.to_string(), if address.is_ipv4() { "A" } else { "AAAA" }, record.ttl_secs);
         static_sets.entry(key).or_default().push(json!({ "Value": address }));
