@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::{format_truncated_list, global_warning};
 use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::document::remove_parent_components;
 use steerdns_config::read::parent_directory;
 
 /// The system configuration directories, and the subdirectories where packages install a nameserver's
@@ -39,10 +40,7 @@ impl PathRelocator {
     }
 
     pub(super) fn set_config_dir(&mut self, directory: &Path, current_dir: &Path) {
-        let mut absolute = PathBuf::new();
-        for part in current_dir.join(directory).components() {
-            if part == Component::ParentDir { _ = absolute.pop() } else { absolute.push(part) }
-        }
+        let absolute = remove_parent_components(&current_dir.join(directory));
         let given = [directory.to_owned(), absolute.clone()].into_iter().chain(self.root.clone());
         // Every absolute path starts with `/`, so that prefix proves nothing.
         self.local_dirs = given.filter(|dir| dir.parent().is_some()).collect();

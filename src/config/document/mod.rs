@@ -27,8 +27,8 @@ mod spanned;
 mod table;
 mod value;
 
-pub use paths::normalize_path;
 pub(crate) use paths::resolve_relative_path;
+pub use paths::{normalize_path, remove_parent_components};
 use spanned::DocumentContext;
 pub use spanned::{ParseStatus, SpannedValue};
 pub(crate) use table::TableReader;

@@ -9,8 +9,13 @@ pub(crate) fn resolve_relative_path(config_path: &str, text: &str) -> PathBuf {
 
 /// Makes a path absolute and lexically removes `.` and `..`.
 pub fn normalize_path(path: &Path) -> PathBuf {
+    remove_parent_components(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()))
+}
+
+/// Returns the absolute `path` with each `..` and the component before it removed.
+pub fn remove_parent_components(path: &Path) -> PathBuf {
     let mut normalized = PathBuf::new();
-    for part in std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).components() {
+    for part in path.components() {
         match part {
             Component::ParentDir => _ = normalized.pop(),
             part => normalized.push(part),

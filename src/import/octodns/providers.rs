@@ -1,12 +1,13 @@
 //! Finds and loads the YAML files of each zone in an octoDNS configuration.
 
 use std::collections::HashSet;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use super::zone::{OctoDnsZoneFile, OctoDnsZoneFiles};
 use super::{DEFAULT_TTL_SECS, encode_name};
 use crate::loader::{ImportFileLoader, matches_glob, resolve_relative_to};
 use steerdns_config::diagnostic::Diagnostic;
+use steerdns_config::document::remove_parent_components;
 use steerdns_config::foreign::value::{SourceContent, SourceEntry, SourceValue};
 use steerdns_config::foreign::yaml;
 use steerdns_config::text::wording::format_value;
@@ -306,17 +307,4 @@ fn format_paths(paths: &[PathBuf]) -> String {
     let paths: Vec<String> =
         paths.iter().map(|path| path.to_string_lossy().replace(char::is_control, "?")).collect();
     format_list(&paths, "or")
-}
-
-/// Returns the absolute `path` with each `..` and the component before it removed.
-fn remove_parent_components(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
-    for component in path.components() {
-        if component == Component::ParentDir {
-            plain.pop();
-        } else {
-            plain.push(component);
-        }
-    }
-    plain
 }
