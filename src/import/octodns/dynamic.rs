@@ -260,16 +260,21 @@ fn parse_default_site(
     probe: Option<ImportedProbe>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportedSite {
-    let mut site = ImportedSite {
-        name: "default".into(),
-        probes: probe.into_iter().collect(),
-        ..ImportedSite::default()
-    };
     let values = record.get("values").or_else(|| record.get("value"));
-    for (number, value) in (1..).zip(values.map(SourceValue::elements).unwrap_or_default()) {
-        parse_node(number, value, diagnostics).into_iter().for_each(|node| add_node(&mut site.nodes, node));
+    parse_site("default", values.map(SourceValue::elements).unwrap_or_default(), probe, diagnostics)
+}
+
+fn parse_site(
+    name: &str,
+    values: &[SourceValue],
+    probe: Option<ImportedProbe>,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> ImportedSite {
+    let mut nodes = Vec::new();
+    for (number, value) in (1..).zip(values) {
+        parse_node(number, value, diagnostics).into_iter().for_each(|node| add_node(&mut nodes, node));
     }
-    site
+    ImportedSite { name: name.into(), nodes, probes: probe.into_iter().collect(), ..ImportedSite::default() }
 }
 
 /// `default` serves the clients that match no rule, and those whose other sites are all down.
@@ -298,16 +303,7 @@ fn convert_geo(
     // Most specific first: `NA-US-CA`, `NA-US`, `NA`.
     locations.sort_by_key(|(.., key)| std::cmp::Reverse(key.split('-').count()));
     for (clients, values, name) in locations {
-        let mut site = ImportedSite {
-            name: name.into(),
-            probes: probe.iter().cloned().collect(),
-            ..ImportedSite::default()
-        };
-        for (number, value) in (1..).zip(values.elements()) {
-            parse_node(number, value, diagnostics)
-                .into_iter()
-                .for_each(|node| add_node(&mut site.nodes, node));
-        }
+        let site = parse_site(name, values.elements(), probe.clone(), diagnostics);
         service.rules.push(ImportedRule::from_failover_order(clients, [service.sites.len()]));
         service.sites.push(site);
     }
