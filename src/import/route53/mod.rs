@@ -200,7 +200,11 @@ fn find_list<'v>(root: &'v SourceValue, (key, element_key): (&str, &str)) -> Opt
 
 /// Parses `Name`, which may contain octal escapes.
 fn record_owner(record: &SourceValue) -> Option<Name> {
-    Name::parse(&octal_escapes_to_decimal(record.get_str("Name")?), Some(&Name::root())).ok()
+    parse_fqdn(record.get_str("Name")?)
+}
+
+pub(super) fn parse_fqdn(raw: &str) -> Option<Name> {
+    Name::parse(&octal_escapes_to_decimal(raw), Some(&Name::root())).ok()
 }
 
 /// Converts Route 53's octal escapes (`\052` is `*`) to the decimal escapes of master files.
@@ -232,11 +236,7 @@ fn convert_escapes(text: &str, radix: u32, format_byte: fn(u8) -> String) -> Str
 }
 
 fn alias_target(record: &SourceValue) -> Option<Name> {
-    Name::parse(
-        &octal_escapes_to_decimal(record.get("AliasTarget")?.get_str("DNSName")?),
-        Some(&Name::root()),
-    )
-    .ok()
+    parse_fqdn(record.get("AliasTarget")?.get_str("DNSName")?)
 }
 
 /// Returns `EvaluateTargetHealth`, if set: whether the alias is unhealthy when its target is.

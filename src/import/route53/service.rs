@@ -403,9 +403,7 @@ impl Route53Converter<'_> {
             let name = u32::to_string(&number);
             if let Ok(ip) = text.parse::<IpAddr>() {
                 add_node(&mut nodes, ImportedNode::new(name, ip));
-            } else if let Ok(target) =
-                Name::parse(&super::octal_escapes_to_decimal(text), Some(&Name::root()))
-            {
+            } else if let Some(target) = super::parse_fqdn(text) {
                 add_node(&mut nodes, ImportedNode::from_hostname(name, target, value.span.clone()));
             } else {
                 diagnostics

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::zones::parse_fqdn;
 use crate::checks;
 use crate::model::{HostnameTarget, ImportedNode, ImportedProbe, ImportedSite, add_node};
+use crate::route53::parse_fqdn;
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;

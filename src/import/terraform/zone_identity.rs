@@ -5,7 +5,7 @@
 //! resource group.
 
 use super::state::{TerraformResource, nested_blocks, string_attr, string_list_attr};
-use super::zones::parse_fqdn;
+use crate::route53::parse_fqdn;
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_core::dns::wire::name::Name;
 

@@ -9,7 +9,7 @@ use super::zone_identity::{VPC_ASSOCIATION_TYPES, ZoneDefinition, ZoneReference,
 use crate::answer_differences::is_private;
 use crate::model::ImportedZone;
 use crate::record_list::ImportedZoneBuilder;
-use crate::route53::octal_escapes_to_decimal;
+use crate::route53::{octal_escapes_to_decimal, parse_fqdn};
 use crate::{ImportOptions, format_truncated_list};
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_config::foreign::value::SourceValue;
@@ -52,10 +52,6 @@ pub(super) fn parse_owner(raw: &str, origin: &Name) -> Option<Name> {
     }
     let fqdn = parse_fqdn(raw).filter(|name| name.is_within(origin));
     fqdn.or_else(|| Name::parse(&octal_escapes_to_decimal(raw), Some(origin)).ok())
-}
-
-pub(super) fn parse_fqdn(raw: &str) -> Option<Name> {
-    Name::parse(&octal_escapes_to_decimal(raw), Some(&Name::root())).ok()
 }
 
 impl TerraformZones {

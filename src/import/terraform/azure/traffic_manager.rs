@@ -9,11 +9,12 @@ use crate::http_checks;
 use crate::merge::SiteRouting;
 use crate::model::{ImportedProbe, ImportedService, ImportedSite, add_node};
 use crate::record_list::ImportedZoneBuilder;
+use crate::route53::parse_fqdn;
 use crate::terraform::pools;
 use crate::terraform::state::{
     TerraformResource, TerraformState, consume_attrs, nested_blocks, string_attr, string_list_attr,
 };
-use crate::terraform::zones::{TerraformZones, parse_fqdn};
+use crate::terraform::zones::TerraformZones;
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_config::foreign::value::SourceValue;
 use steerdns_config::text::wording::format_value;
