@@ -203,7 +203,12 @@ impl<'w> PolicyTable<'w> {
         let mut ids = HashMap::new();
         for &index in used {
             let ResolvedPolicy { policy, raw, .. } = &self.all[index];
-            let same = unique.iter().position(|other| is_equal_except_key(other, policy));
+            // Policies that differ only in their keys count as equal.
+            let mut renamed = policy.clone();
+            let same = unique.iter().position(|other| {
+                renamed.key = Arc::clone(&other.key);
+                renamed == *other
+            });
             let position = same.unwrap_or_else(|| {
                 unique.push(policy.clone());
                 rule_spans.push(raw.rules.iter().map(|rule| rule.span.clone()).collect());
@@ -256,36 +261,6 @@ fn restrict_rule(rule: &PolicyRule, clusters: &[ClusterId]) -> PolicyRule {
         RuleOrder::Only(_) => RuleOrder::Only(ids),
     };
     PolicyRule { order, distance_groups: nearest, ..rule.clone() }
-}
-
-fn is_equal_except_key(policy: &Policy, other: &Policy) -> bool {
-    let Policy {
-        key: _,
-        clusters,
-        rules,
-        shares,
-        default_share: share,
-        spread,
-        ecs,
-        distance,
-        rtt_rows: rtt,
-        learned_table: measured,
-        rtt_margin,
-        quality,
-        vantages,
-    } = policy;
-    *clusters == other.clusters
-        && *shares == other.shares
-        && *share == other.default_share
-        && *spread == other.spread
-        && *ecs == other.ecs
-        && *distance == other.distance
-        && *rtt_margin == other.rtt_margin
-        && *quality == other.quality
-        && *vantages == other.vantages
-        && *rules == other.rules
-        && *rtt == other.rtt_rows
-        && *measured == other.learned_table
 }
 
 fn resolve_policy(
