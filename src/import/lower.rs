@@ -27,6 +27,7 @@ const MAX_TTL_SECS: u32 = 86_400;
 const MAX_KEY_LEN: usize = 48;
 
 /// The contents of the generated files, which `emit` and `zonefile` render.
+#[derive(Default)]
 pub(super) struct OutputConfig {
     pub(super) checks: Vec<OutputCheck>,
     pub(super) clusters: Vec<OutputCluster>,
@@ -135,14 +136,7 @@ pub(super) fn lower_model(
 
     let services: Vec<&ImportedService> = model.zones.iter().flat_map(|zone| &zone.services).collect();
     let checks = OutputChecks::from_services(&services, default_port, diagnostics);
-    let mut config = OutputConfig {
-        checks: Vec::new(),
-        clusters: Vec::new(),
-        policies: Vec::new(),
-        policy_keys: HashSet::new(),
-        zones: Vec::new(),
-        databases: model.databases,
-    };
+    let mut config = OutputConfig { databases: model.databases, ..OutputConfig::default() };
 
     for mut zone in model.zones {
         let services = std::mem::take(&mut zone.services);

@@ -97,8 +97,6 @@ pub struct RawCluster {
     pub has_node_diagnostics: bool,
 }
 
-impl RawCluster {}
-
 pub fn parse_clusters_config(source: &Arc<SourceFile>, diagnostics: &mut Vec<Diagnostic>) -> ClustersConfig {
     let (file, parse_status) = parse_document(source, &schema::CLUSTERS, diagnostics, parse_root_table);
     ClustersConfig { parse_status, ..file }

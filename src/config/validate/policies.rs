@@ -23,6 +23,7 @@ use steerdns_core::topology::cluster::ClusterId;
 pub(crate) const POLICIES_MAX: usize = 4096;
 
 /// All policies in the configuration, used or not.
+#[derive(Default)]
 pub(super) struct PolicyTable<'w> {
     pub(super) all: Vec<ResolvedPolicy<'w>>,
     /// The indices in `all` of named policies, keyed by the defining zone (`None` for clusters.toml) and the
@@ -50,12 +51,7 @@ impl<'w> PolicyTable<'w> {
         key_index: &KeyIndex<'_>,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> PolicyTable<'w> {
-        let mut policies = PolicyTable {
-            all: Vec::new(),
-            named: HashMap::new(),
-            inline: HashMap::new(),
-            subsets: HashMap::new(),
-        };
+        let mut policies = PolicyTable::default();
         let mut dynamic_policies = Vec::new();
 
         for raw in &config.clusters.policies {
