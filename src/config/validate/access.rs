@@ -4,7 +4,6 @@ use super::parsed_config::ParsedConfig;
 use crate::diagnostic::Diagnostic;
 use crate::read::secrets;
 use crate::server::access::RawAdminToken;
-use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::format_value;
 use steerdns_core::authority::plan::access::{AdminAccess, AdminRole, AdminToken};
 use steerdns_core::dns::wire::digest::HashedToken;
@@ -14,16 +13,9 @@ pub(super) fn resolve_admin_access(config: &ParsedConfig, diagnostics: &mut Vec<
     let raw = &config.server.access;
     let mut tokens: Vec<(AdminToken, &RawAdminToken)> = Vec::new();
     for entry in &raw.tokens {
-        let Some(bytes) = config.includes.secrets.get(&entry.file.value) else { continue };
+        let token = config.includes.parse_secret(&entry.file, secrets::parse_admin_token, diagnostics);
+        let Some(token) = token.map(|token| HashedToken::new(&token)) else { continue };
         let file = format_value(&entry.file.value.to_string_lossy());
-        let token = match secrets::parse_admin_token(bytes) {
-            Ok(token) => HashedToken::new(&token),
-            Err(reason) => {
-                let reason = explain_parse_failure(bytes, reason);
-                diagnostics.push(Diagnostic::error(entry.file.span.clone(), format!("`{file}` {reason}")));
-                continue;
-            }
-        };
 
         if let Some((_, other)) = tokens.iter().find(|(other, _)| other.token == token) {
             let message =

@@ -8,8 +8,6 @@ use crate::clusters::checks::{ClientIdentityFiles, RawCheck};
 use crate::diagnostic::Diagnostic;
 use crate::document::SpannedValue;
 use crate::read::{secrets, unusable_file_error};
-use crate::text::file_kind::explain_parse_failure;
-use crate::text::wording::format_value;
 use steerdns_core::base::tls_client::{ClientIdentity, ClientIdentityError};
 use steerdns_core::health::check::{CheckKind, CheckSecrets, MAX_STREAMID_LEN, StreamSuffix};
 
@@ -20,14 +18,7 @@ pub(super) fn resolve_check_secrets(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> CheckSecrets {
     let mut read = |path: &Option<SpannedValue<PathBuf>>, parse: fn(&[u8]) -> Result<String, String>| {
-        let path = path.as_ref()?;
-        let describe = |reason| format!("`{}` {reason}", format_value(&path.value.to_string_lossy()));
-        let bytes = config.includes.secrets.get(&path.value)?;
-        parse(bytes)
-            .map_err(|reason| explain_parse_failure(bytes, reason))
-            .map_err(|reason| diagnostics.push(Diagnostic::error(path.span.clone(), describe(reason))))
-            .ok()
-            .map(Arc::from)
+        config.includes.parse_secret(path.as_ref()?, parse, diagnostics).map(Arc::from)
     };
     let key = read(&raw.secrets.key, secrets::parse_check_key);
     let passphrase = read(&raw.secrets.passphrase, secrets::parse_srt_passphrase);

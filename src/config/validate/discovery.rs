@@ -8,8 +8,6 @@ use super::parsed_config::ParsedConfig;
 use crate::clusters::discovery::RawDiscovery;
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::read::secrets;
-use crate::text::file_kind::explain_parse_failure;
-use crate::text::wording::format_value;
 use steerdns_core::authority::plan::input::PlanInput;
 use steerdns_core::steering::svcb_srv::BindingRecords;
 use steerdns_core::topology::cluster::{Cluster, Inventory, IpFamily, Node, NodeAddress, NodeOrigin};
@@ -80,16 +78,9 @@ fn resolve_discovery(
         endpoint.roots =
             raw.roots.as_ref().and_then(|path| config.includes.certificates.get(&path.value)).cloned();
         if let Some(path) = &raw.token_file
-            && let Some(contents) = config.includes.secrets.get(&path.value)
+            && let Some(token) = config.includes.parse_secret(path, secrets::parse_bearer_token, diagnostics)
         {
-            match secrets::parse_bearer_token(contents) {
-                Ok(token) => endpoint.headers.push(("Authorization".into(), format!("Bearer {token}"))),
-                Err(reason) => {
-                    let reason = explain_parse_failure(contents, reason);
-                    let message = format!("`{}` {reason}", format_value(&path.value.to_string_lossy()));
-                    diagnostics.push(Diagnostic::error(path.span.clone(), message));
-                }
-            }
+            endpoint.headers.push(("Authorization".into(), format!("Bearer {token}")));
         }
     }
     discovery

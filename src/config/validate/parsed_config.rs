@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::clusters::ClustersConfig;
-use crate::diagnostic::{SourceFile, SourceSpan};
+use crate::diagnostic::{Diagnostic, SourceFile, SourceSpan};
 use crate::document::{ParseStatus, SpannedValue};
 use crate::expect::RawExpectation;
 use crate::server::ServerConfig;
 use crate::tables::rtt::ParsedRttTable;
+use crate::text::file_kind::explain_parse_failure;
+use crate::text::wording::format_value;
 use crate::zone_config::ZoneConfig;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::Record;
@@ -72,4 +74,21 @@ pub(crate) struct ReferencedFiles {
     pub alerts: AlertingConfig,
     /// The eviction hooks, including their secrets.
     pub eviction_hooks: Vec<Arc<EvictionHook>>,
+}
+
+impl ReferencedFiles {
+    /// Parses the secret file at `path`. Returns `None` if it was unreadable, or, with an error, if it is invalid.
+    pub(super) fn parse_secret<T>(
+        &self,
+        path: &SpannedValue<PathBuf>,
+        parse: impl FnOnce(&[u8]) -> Result<T, String>,
+        diagnostics: &mut Vec<Diagnostic>,
+    ) -> Option<T> {
+        let bytes = self.secrets.get(&path.value)?;
+        let parsed = parse(bytes).map_err(|reason| {
+            let file = format_value(&path.value.to_string_lossy());
+            Diagnostic::error(path.span.clone(), format!("`{file}` {}", explain_parse_failure(bytes, reason)))
+        });
+        parsed.map_err(|error| diagnostics.push(error)).ok()
+    }
 }

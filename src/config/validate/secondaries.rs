@@ -9,7 +9,6 @@ use crate::diagnostic::Diagnostic;
 use crate::document::SpannedValue;
 use crate::read::secrets;
 use crate::server::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret};
-use crate::text::file_kind::explain_parse_failure;
 use crate::text::wording::{closest_match, format_value};
 use crate::zone_config::ExportMode;
 use steerdns_core::authority::plan::zones::{NotifyTarget, SecondariesConfig, TransferGrant};
@@ -37,12 +36,7 @@ pub(super) fn resolve_tsig_keys(
             RawTsigSecret::Inline(bytes) => (raw.algorithm, bytes.clone()),
             RawTsigSecret::Invalid => (raw.algorithm, Vec::new()),
             RawTsigSecret::File(path) => {
-                let parsed = config
-                    .includes
-                    .secrets
-                    .get(&path.value)
-                    .and_then(|bytes| parse_secret_file(raw, path, bytes, diagnostics));
-                parsed.unwrap_or((raw.algorithm, Vec::new()))
+                parse_secret_file(raw, path, config, diagnostics).unwrap_or((raw.algorithm, Vec::new()))
             }
         };
         Arc::new(TsigKey::new(raw.name.value.clone(), algorithm, &secret))
@@ -55,18 +49,16 @@ pub(super) fn resolve_tsig_keys(
 fn parse_secret_file(
     raw: &RawTsigKey,
     path: &SpannedValue<PathBuf>,
-    bytes: &[u8],
+    config: &ParsedConfig,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<(TsigAlgorithm, Vec<u8>)> {
     let file = format_value(&path.value.to_string_lossy());
     let key_name = &raw.name.value;
-    let parsed =
-        secrets::parse_tsig_key_file(bytes, key_name).map_err(|reason| explain_parse_failure(bytes, reason));
-    let parsed = parsed
-        .map_err(|reason| {
-            diagnostics.push(Diagnostic::error(path.span.clone(), format!("`{file}` {reason}")))
-        })
-        .ok()?;
+    let parsed = config.includes.parse_secret(
+        path,
+        |bytes| secrets::parse_tsig_key_file(bytes, key_name),
+        diagnostics,
+    )?;
 
     if let Some(name) = parsed.name.filter(|name| name != key_name) {
         let note = Diagnostic::note(
@@ -118,16 +110,8 @@ pub(super) fn resolve_cookie_secrets(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<[u8; COOKIE_SECRET_LEN]> {
     let path = if config.server.cookies.enabled { config.server.cookies.secret_file.as_ref() } else { None };
-    let bytes = path.and_then(|path| Some((path, config.includes.secrets.get(&path.value)?)));
-    let Some((path, bytes)) = bytes else { return Vec::new() };
-    secrets::parse_cookie_secrets(bytes).unwrap_or_else(|reason| {
-        let reason = explain_parse_failure(bytes, reason);
-        diagnostics.push(Diagnostic::error(
-            path.span.clone(),
-            format!("`{}` {reason}", format_value(&path.value.to_string_lossy())),
-        ));
-        Vec::new()
-    })
+    path.and_then(|path| config.includes.parse_secret(path, secrets::parse_cookie_secrets, diagnostics))
+        .unwrap_or_default()
 }
 
 /// Returns a zone's secondaries, from its own `[transfer]` section or else from steerdns.toml.
