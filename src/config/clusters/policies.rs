@@ -132,8 +132,7 @@ pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedVal
     }
     let quality = table.take("quality").and_then(|value| parse_quality_weight(&value));
     let share = table.take("share").and_then(|value| parse_share(&value));
-    let rules = table.take("rule").map(|value| value.parse_list()).unwrap_or_default();
-    let rules: Vec<RawRule> = rules.iter().filter_map(parse_rule).collect();
+    let rules = table.take_list("rule", parse_rule);
     warn_unreachable_rules(&rules, table.diagnostics());
     RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
 }
@@ -260,22 +259,14 @@ fn parse_rule_match(value: &ConfigValue<'_>, rule: &mut RawRule) {
 
 /// Returns the match, and its prefixes with their spans.
 pub(crate) fn parse_client_match(table: &mut TableReader<'_>) -> (ClientMatch, Vec<SpannedValue<Prefix>>) {
-    fn parse_list<'d, T>(
-        table: &mut TableReader<'d>,
-        key: &'static str,
-        read: impl Fn(&ConfigValue<'d>) -> Option<T>,
-    ) -> Vec<T> {
-        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
-        elements.iter().filter_map(read).collect()
-    }
     let parse_spanned_prefix =
         |element: &ConfigValue<'_>| networks::parse_prefix(element).map(|prefix| element.with_span(prefix));
-    let prefixes = parse_list(table, "prefix", parse_spanned_prefix);
+    let prefixes = table.take_list("prefix", parse_spanned_prefix);
     let from = ClientMatch {
-        continents: parse_list(table, "continent", geo_codes::parse_continent),
-        countries: parse_list(table, "country", geo_codes::parse_country),
-        subdivisions: parse_list(table, "subdivision", geo_codes::parse_subdivision),
-        asns: parse_list(table, "asn", geo_codes::parse_asn),
+        continents: table.take_list("continent", geo_codes::parse_continent),
+        countries: table.take_list("country", geo_codes::parse_country),
+        subdivisions: table.take_list("subdivision", geo_codes::parse_subdivision),
+        asns: table.take_list("asn", geo_codes::parse_asn),
         prefixes: (!prefixes.is_empty()).then(|| prefixes.iter().map(|prefix| prefix.value).collect()),
     };
     (from, prefixes)

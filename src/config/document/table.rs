@@ -167,6 +167,16 @@ impl<'d> TableReader<'d> {
             .unwrap_or_else(|| self.default_value(name, |default| Some(lookup_variant(default, variants))))
     }
 
+    /// Returns the elements that `parse` accepts, or an empty list if the key is absent.
+    pub(crate) fn take_list<T>(
+        &mut self,
+        name: &'static str,
+        parse: impl FnMut(&ConfigValue<'d>) -> Option<T>,
+    ) -> Vec<T> {
+        let elements = self.take(name).map(|value| value.parse_list()).unwrap_or_default();
+        elements.iter().filter_map(parse).collect()
+    }
+
     /// Takes the required `kind` key, which determines which other keys are allowed.
     pub(crate) fn take_kind<T: Copy>(&mut self, variants: &[(&'static str, T)]) -> Option<T> {
         let value = self.take_required("kind")?;

@@ -28,8 +28,7 @@ pub(super) fn parse_admin(
 ) -> Option<AdminConfig> {
     let diagnostics = table.diagnostics();
     let value = table.take_required("listen");
-    let allowed_hosts = table.take("names").map(|value| value.parse_list());
-    let allowed_hosts = allowed_hosts.iter().flatten().filter_map(parse_host_name).collect();
+    let allowed_hosts = table.take_list("names", parse_host_name);
     *access = parse_admin_access(&mut table);
     table.finish();
     let value = value?;

@@ -61,8 +61,7 @@ pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfi
     let ca_key_file = ca_key.as_ref().and_then(|value| value.parse_path()).map(|path| path.value);
     let region = table.take("region").and_then(|value| value.parse_label()).map(|region| region.value);
     let listen = table.take("listen").and_then(|value| parse_listen_address(&value));
-    let peers = table.take("peers").map(|value| value.parse_list()).unwrap_or_default();
-    let peers: Vec<Arc<str>> = peers.iter().filter_map(parse_peer).collect();
+    let peers = table.take_list("peers", parse_peer);
     table.finish();
     if let Some(value) = ca_key
         && (listen.is_none() || peers.is_empty())

@@ -69,11 +69,8 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     let mut all_addresses: Vec<SpannedValue<SocketAddr>> = Vec::new();
 
     let mut take_addresses = |table: &mut TableReader<'_>, key| {
-        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
-        let addresses: Vec<_> = elements
-            .iter()
-            .filter_map(|element| Some(element.with_span(parse_listen_address(element)?)))
-            .collect();
+        let addresses =
+            table.take_list(key, |element| Some(element.with_span(parse_listen_address(element)?)));
         all_addresses.extend(addresses.iter().cloned());
         addresses
     };

@@ -445,11 +445,9 @@ fn parse_ecs_distrust(mut table: TableReader<'_>) -> Vec<Prefix> {
 
 fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBuf) -> GeoipConfig {
     let mut paths = |key: &'static str| {
-        let elements = table.take(key).map(|value| value.parse_list()).unwrap_or_default();
-        elements
-            .iter()
-            .filter_map(|element| Some(element.with_span(resolve_path(element.parse_non_empty_string()?))))
-            .collect()
+        table.take_list(key, |element| {
+            Some(element.with_span(resolve_path(element.parse_non_empty_string()?)))
+        })
     };
     let databases = paths("databases");
     let geofeeds = paths("geofeeds");

@@ -117,8 +117,7 @@ pub(crate) fn parse_tsig_key(value: &ConfigValue<'_>) -> Option<RawTsigKey> {
 
 /// TSIG key names are not resolved yet.
 pub(crate) fn parse_transfer(mut table: TableReader<'_>) -> RawTransferConfig {
-    let allow = table.take("allow").map(|value| value.parse_list()).unwrap_or_default();
-    let allow = allow.iter().filter_map(parse_transfer_grant).collect();
+    let allow = table.take_list("allow", parse_transfer_grant);
     let notify = table.take("notify");
     let notify_span = notify.as_ref().map(|value| value.key_span.clone());
     let notify = notify.map(|value| value.parse_list()).unwrap_or_default();

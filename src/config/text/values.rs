@@ -43,9 +43,8 @@ pub(crate) fn parse_peer_address(value: &ConfigValue<'_>, hint: &str) -> Option<
 }
 
 pub(crate) fn take_resolvers(table: &mut TableReader<'_>) -> Vec<SocketAddr> {
-    let resolvers = table.take("resolvers").map(|value| value.parse_list()).unwrap_or_default();
     let hint = "for example, `\"127.0.0.1:53\"` or `\"[::1]:53\"`";
-    resolvers.iter().filter_map(|element| parse_peer_address(element, hint)).collect()
+    table.take_list("resolvers", |element| parse_peer_address(element, hint))
 }
 
 /// Parses a name relative to `origin`. The error for a name outside the zone gets `hint`.

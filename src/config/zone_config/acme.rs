@@ -25,8 +25,7 @@ pub struct RawChallenge {
 
 pub(crate) fn parse_challenge(value: &ConfigValue<'_>, origin: &Name) -> Option<RawChallenge> {
     let mut table = value.parse_named_table("challenge")?;
-    let keys = table.take("keys").map(|value| value.parse_list()).unwrap_or_default();
-    let keys = keys.iter().filter_map(parse_tsig_key_name).collect();
+    let keys = table.take_list("keys", parse_tsig_key_name);
     let lifetime = table.take_duration("lasts");
     table.finish();
 

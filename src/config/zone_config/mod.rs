@@ -202,8 +202,7 @@ fn parse_dnssec(value: &ConfigValue<'_>) -> Option<SpannedValue<SigningPolicy>> 
     let algorithm = table.take_enum("algorithm", &DnssecAlgorithm::ALL);
     let is_split = table.take_enum("keys", &[("one", false), ("two", true)]);
     let proof = table.take_enum("proof", &DenialMethod::ALL);
-    let parent = table.take("parent").map(|value| value.parse_list()).unwrap_or_default();
-    let parent = parent.iter().filter_map(parse_nameserver_address).collect();
+    let parent = table.take_list("parent", parse_nameserver_address);
     let withdraws = table.take_bool("withdraw");
     table.finish();
     sign.then(|| {

@@ -11,10 +11,8 @@ use steerdns_core::observability::alert::delivery::filter::AlertFilter;
 /// Also returns the region names with their spans, to be validated against clusters.toml later.
 pub(super) fn parse_alert_filter(table: &mut TableReader<'_>) -> (AlertFilter, Vec<SpannedValue<Arc<str>>>) {
     let min_severity = table.take_enum("severity", &AlertSeverity::ALL);
-    let raw_kinds = table.take("alerts").map(|value| value.parse_list()).unwrap_or_default();
-    let kinds = raw_kinds.iter().filter_map(|value| parse_alert_kind(value, min_severity)).collect();
-    let raw_regions = table.take("regions").map(|value| value.parse_list()).unwrap_or_default();
-    let raw_regions: Vec<_> = raw_regions.iter().filter_map(|value| value.parse_reference()).collect();
+    let kinds = table.take_list("alerts", |value| parse_alert_kind(value, min_severity));
+    let raw_regions = table.take_list("regions", |value| value.parse_reference());
     let regions = raw_regions.iter().map(|region| Arc::clone(&region.value)).collect();
     (AlertFilter { min_severity, kinds, regions }, raw_regions)
 }
