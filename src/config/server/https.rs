@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::take_connection_limits;
 use crate::diagnostic::Diagnostic;
 use crate::document::{SpannedValue, TableReader, reject_duplicates};
 use crate::text::networks::take_prefix_list;
@@ -144,7 +145,7 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
         }
     };
 
-    let per_client = table.peek("per_client");
+    let (max_per_client, max_connections) = take_connection_limits(&mut table);
     let listen_is_empty = listen.is_empty();
     let values = |addresses: Vec<SpannedValue<SocketAddr>>| {
         addresses.into_iter().map(|address| address.value).collect()
@@ -157,8 +158,8 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
         proxies,
         client_header,
         idle_timeout: table.take_duration("idle"),
-        max_per_client: table.take_integer("per_client"),
-        max_connections: table.take_integer("connections"),
+        max_per_client,
+        max_connections,
         ttl_secs: take_ttl(&mut table, &span).value,
         drain: table.take_duration("drain"),
         pathways: table.take_enum("pathways", &PathwayMode::ALL),
@@ -177,17 +178,5 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     }
     table.finish();
 
-    if let Some(value) = per_client
-        && https.max_per_client > https.max_connections
-    {
-        let message = format!(
-            "`per_client` ({}) must not exceed `connections` ({})",
-            https.max_per_client, https.max_connections
-        );
-        diagnostics.push(
-            Diagnostic::error(value.span, message)
-                .with_hint("decrease `per_client` or increase `connections`"),
-        );
-    }
     (!all_addresses.is_empty()).then_some(SpannedValue { value: https, span })
 }

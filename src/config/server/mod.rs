@@ -310,9 +310,9 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
         proxy_allow,
         https,
         edns_size: parse_edns_size(table.take_section("edns")),
-        ecs_distrust: parse_ecs_distrust(table.take_section("ecs")),
+        ecs_distrust: parse_prefix_section(table.take_section("ecs"), "distrust"),
         geoip: parse_geoip(table.take_section("geoip"), resolve_zone_path),
-        explain_allow: parse_explain_allow(table.take_section("explain")),
+        explain_allow: parse_prefix_section(table.take_section("explain"), "allow"),
         isolation,
         resolvers,
         admin,
@@ -380,29 +380,28 @@ fn parse_user(value: &ConfigValue<'_>) -> Option<SpannedValue<RunAsUser>> {
     Some(value.with_span(RunAsUser { user: user.into(), group: group.map(str::to_owned) }))
 }
 
-/// Parses `[tcp]`. Reports an explicit `per_client` that exceeds `connections`.
 fn parse_tcp(mut table: TableReader<'_>) -> TcpConfig {
-    let diagnostics = table.diagnostics();
-    let per_client = table.peek("per_client");
-    let tcp = TcpConfig {
-        idle_timeout: table.take_duration("idle"),
-        max_per_client: table.take_integer("per_client"),
-        max_connections: table.take_integer("connections"),
-    };
+    let idle_timeout = table.take_duration("idle");
+    let (max_per_client, max_connections) = take_connection_limits(&mut table);
     table.finish();
-    if let Some(value) = per_client
-        && tcp.max_per_client > tcp.max_connections
+    TcpConfig { idle_timeout, max_per_client, max_connections }
+}
+
+/// Returns `per_client` and `connections`. Reports an explicit `per_client` that exceeds `connections`.
+fn take_connection_limits(table: &mut TableReader<'_>) -> (u32, u32) {
+    let explicit = table.peek("per_client");
+    let per_client: u32 = table.take_integer("per_client");
+    let connections: u32 = table.take_integer("connections");
+    if let Some(value) = explicit
+        && per_client > connections
     {
-        let message = format!(
-            "`per_client` ({}) must not exceed `connections` ({})",
-            tcp.max_per_client, tcp.max_connections
-        );
-        diagnostics.push(
+        let message = format!("`per_client` ({per_client}) must not exceed `connections` ({connections})");
+        table.report(
             Diagnostic::error(value.span, message)
                 .with_hint("decrease `per_client` or increase `connections`"),
         );
     }
-    tcp
+    (per_client, connections)
 }
 
 /// Warns if `settle` is set while `watch` is off.
@@ -437,10 +436,11 @@ fn parse_edns_size(mut table: TableReader<'_>) -> u16 {
     size
 }
 
-fn parse_ecs_distrust(mut table: TableReader<'_>) -> Vec<Prefix> {
-    let distrust = take_prefix_list(&mut table, "distrust");
+/// Parses a section whose only key is the prefix list `key`.
+fn parse_prefix_section(mut table: TableReader<'_>, key: &'static str) -> Vec<Prefix> {
+    let prefixes = take_prefix_list(&mut table, key);
     table.finish();
-    distrust
+    prefixes
 }
 
 fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBuf) -> GeoipConfig {
@@ -455,12 +455,6 @@ fn parse_geoip(mut table: TableReader<'_>, resolve_path: &dyn Fn(&str) -> PathBu
     let span = Some(table.span().clone());
     table.finish();
     GeoipConfig { builtin, databases, geofeeds, span }
-}
-
-fn parse_explain_allow(mut table: TableReader<'_>) -> Vec<Prefix> {
-    let allow = take_prefix_list(&mut table, "allow");
-    table.finish();
-    allow
 }
 
 /// Returns the isolation detection settings, and the resolvers for external targets.

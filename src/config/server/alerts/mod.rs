@@ -23,7 +23,7 @@ pub use self::resolve::resolve_alerts;
 pub(crate) use self::resolve::resolve_delivery;
 use self::webhook::parse_http_receiver;
 use crate::diagnostic::{self, Diagnostic};
-use crate::document::{ConfigValue, TableReader};
+use crate::document::{ConfigValue, TableReader, enforce_max_count};
 use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, MailTls};
 use steerdns_core::observability::alert::text::runbook::{ALERT_PLACEHOLDER, RunbookLink};
 use steerdns_core::observability::alert::text::template::MessageTemplate;
@@ -55,11 +55,7 @@ pub(crate) fn parse_alerts(mut table: TableReader<'_>) -> RawAlertConfig {
     let measurements_age = table.take_duration("measurements_age");
     let runbook = table.take("runbook").and_then(|value| parse_runbook(&value)).unwrap_or_default();
     if let Some(to) = table.peek("to") {
-        let count = to.entry_count();
-        if count > RECEIVERS_MAX {
-            let message = format!("too many receivers: {count} (the maximum is {RECEIVERS_MAX})");
-            table.report(Diagnostic::error(to.key_span, message));
-        }
+        enforce_max_count(to.entry_count(), RECEIVERS_MAX, "receivers", &to.key_span, table.diagnostics());
     }
     let proxy = parse_proxy(&mut table);
     let receivers = table.take_named_entries("to", |value| parse_receiver(value, &proxy));
