@@ -26,7 +26,6 @@ use self::exec::parse_exec_check;
 use self::http::{parse_alpn_protocols, parse_http_check, parse_tls_settings};
 use self::icmp::parse_icmp_check;
 use self::media::{parse_flv_check, parse_grpc_check, parse_hls_check, parse_whip_check};
-use self::publish::read_timing_key;
 pub(crate) use self::request::parse_header;
 use self::rtmp::parse_rtmp_check;
 pub(crate) use self::secrets::CheckSecretFiles;
@@ -128,23 +127,18 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
         has_rise: timing.peek("rise").is_some(),
     };
 
+    // A check that publishes a test stream has its own defaults, which replace those of the schema.
+    let interval = timing.take_duration("interval");
+    let timeout = timing.take_duration("timeout");
+    let rise = timing.take_integer("rise");
     let check = HealthCheck {
         key: key.value.clone(),
         kind,
         port: port.unwrap_or(default_port),
-        interval: read_timing_key(
-            timing,
-            "interval",
-            publishes.then_some(PUBLISH_INTERVAL),
-            |timing, key| timing.take_duration(key),
-        ),
-        timeout: read_timing_key(timing, "timeout", publishes.then_some(PUBLISH_TIMEOUT), |timing, key| {
-            timing.take_duration(key)
-        }),
+        interval: if publishes && !explicit_timing.has_interval { PUBLISH_INTERVAL } else { interval },
+        timeout: if publishes && !explicit_timing.has_timeout { PUBLISH_TIMEOUT } else { timeout },
         fall: timing.take_integer("fall"),
-        rise: read_timing_key(timing, "rise", publishes.then_some(PUBLISH_RISE), |timing, key| {
-            timing.take_integer(key)
-        }),
+        rise: if publishes && !explicit_timing.has_rise { PUBLISH_RISE } else { rise },
         hold_down: if composite.is_some() { HoldDown::default() } else { parse_hold_down(timing) },
         proxy_protocol,
         secrets: CheckSecrets::default(),

@@ -1,7 +1,6 @@
-//! Parses `publish` of `rtmp`, `rtmps` and `srt` checks, and applies the timing defaults of publishing
-//! checks.
+//! Parses `publish` of `rtmp`, `rtmps` and `srt` checks.
 
-use crate::document::{ConfigValue, TableReader};
+use crate::document::ConfigValue;
 
 /// Maximum length of `publish`, in bytes.
 const PUBLISH_BYTES_MAX: usize = 400;
@@ -21,16 +20,4 @@ pub(super) fn parse_publish_name(value: &ConfigValue<'_>) -> Option<String> {
         value.invalid_value_error(expected).with_hint("for example, `\"probe\"` or `\"probe?key=${KEY}\"`"),
     );
     None
-}
-
-/// `publish_default` is set for checks that publish a test stream, and replaces the schema's default.
-pub(super) fn read_timing_key<'d, T>(
-    table: &mut TableReader<'d>,
-    name: &'static str,
-    publish_default: Option<T>,
-    read: impl FnOnce(&mut TableReader<'d>, &'static str) -> T,
-) -> T {
-    let publish_default = if table.peek(name).is_none() { publish_default } else { None };
-    let value = read(table, name);
-    publish_default.unwrap_or(value)
 }
