@@ -104,6 +104,18 @@ impl ValueType {
         }
     }
 
+    /// Returns the tables in this type's lists, maps and alternatives, but not the tables within those.
+    pub(crate) fn nested_tables(&self) -> Vec<&'static TableSchema> {
+        match self {
+            ValueType::Table(table) => vec![*table],
+            ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
+                element.nested_tables()
+            }
+            ValueType::AnyOf(value_types) => value_types.iter().flat_map(ValueType::nested_tables).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     pub(crate) fn is_path(&self) -> bool {
         matches!(self, ValueType::Text("path", _) | ValueType::Secret("path", _))
     }

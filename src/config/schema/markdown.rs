@@ -178,23 +178,11 @@ fn format_default(key: &KeySchema) -> String {
 
 /// If the type includes a table, links to its section.
 fn format_type_with_link(value_type: &'static ValueType, sections: &[&ReferenceSection]) -> String {
-    match find_nested_table(value_type).and_then(|table| find_section(sections, table)) {
+    match value_type.nested_tables().first().copied().and_then(|table| find_section(sections, table)) {
         Some(section) => {
             value_type.describe().replace("table", &format!("[table](#{})", heading_anchor(&section.heading)))
         }
         None => value_type.describe(),
-    }
-}
-
-/// Returns the first table schema in `value_type`, searching through lists, maps and alternatives.
-fn find_nested_table(value_type: &'static ValueType) -> Option<&'static TableSchema> {
-    match value_type {
-        ValueType::Table(table) => Some(table),
-        ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
-            find_nested_table(element)
-        }
-        ValueType::AnyOf(value_types) => value_types.iter().find_map(find_nested_table),
-        _ => None,
     }
 }
 

@@ -54,14 +54,8 @@ fn is_secret_path_in_value(value_type: &'static ValueType, path: &[&str]) -> boo
 }
 
 fn has_nested_secrets(value_type: &'static ValueType) -> bool {
-    match value_type {
-        ValueType::Table(table) => table.all_keys().any(|key| has_nested_secrets(&key.value_type)),
-        ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
-            has_nested_secrets(element)
-        }
-        ValueType::AnyOf(value_types) => value_types.iter().any(has_nested_secrets),
-        _ => value_type.may_contain_secret(),
-    }
+    let mut keys = value_type.nested_tables().into_iter().flat_map(|table| table.all_keys());
+    value_type.may_contain_secret() || keys.any(|key| has_nested_secrets(&key.value_type))
 }
 
 /// For each key called `name` at any depth, appends to `flags` whether it may contain a secret.
@@ -70,20 +64,9 @@ fn collect_secret_flags(table: &'static TableSchema, name: &str, flags: &mut Vec
         if key.name == name {
             flags.push(key.value_type.may_contain_secret());
         }
-        collect_nested_secret_flags(&key.value_type, name, flags);
-    }
-}
-
-fn collect_nested_secret_flags(value_type: &'static ValueType, name: &str, flags: &mut Vec<bool>) {
-    match value_type {
-        ValueType::Table(table) => collect_secret_flags(table, name, flags),
-        ValueType::List(element) | ValueType::NonEmptyList(element) | ValueType::Map(_, element) => {
-            collect_nested_secret_flags(element, name, flags)
+        for nested in key.value_type.nested_tables() {
+            collect_secret_flags(nested, name, flags);
         }
-        ValueType::AnyOf(value_types) => {
-            value_types.iter().for_each(|value_type| collect_nested_secret_flags(value_type, name, flags))
-        }
-        _ => {}
     }
 }
 
