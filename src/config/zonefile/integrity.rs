@@ -357,7 +357,7 @@ fn check_occluded_records(
         zone.records.iter().filter(is_ns).filter_map(|record| Name::from_wire(&record.rdata)).collect();
     for (index, record) in zone.records.iter().enumerate() {
         let name = &record.owner;
-        let subject = || describe_record(record);
+        let subject = || format!("{} record", type_mnemonic(record.rtype));
 
         let mut cut = None;
         let mut dname = None;
@@ -396,9 +396,4 @@ fn check_occluded_records(
         );
         invalid.collector.report(diagnostic.with_related(zone.spans[ns].clone(), "delegation defined here"));
     }
-}
-
-/// Refers to a record by its type in a message, such as `MX record`.
-fn describe_record(record: &Record) -> String {
-    format!("{} record", type_mnemonic(record.rtype))
 }

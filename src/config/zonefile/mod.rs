@@ -205,11 +205,7 @@ impl SourceText<'_> {
             Some(_) => format!("in `$GENERATE` output `{}`: {}", truncate_token(self.text), error.message),
             None => error.message,
         };
-        let diagnostic = Diagnostic::error(self.source_span(error.range), message);
-        match error.hint {
-            Some(hint) => diagnostic.with_hint(hint),
-            None => diagnostic,
-        }
+        Diagnostic { hint: error.hint, ..Diagnostic::error(self.source_span(error.range), message) }
     }
 
     /// Use this for problems that do not prevent the file from loading.

@@ -7,6 +7,7 @@ use crate::zonefile::rdata::fields::{RdataCursor, parse_number_or_mnemonic, read
 use crate::zonefile::rdata::types::mnemonic_with_article;
 use crate::zonefile::rdata::{apl, loc, svcb, type_bitmap, wks};
 use crate::zonefile::ttl::parse_seconds;
+use steerdns_core::base::text::decode_hex;
 use steerdns_core::dns::wire::name::wire_len;
 
 /// The kind of an RDATA field. Some kinds cover several fields that are parsed together.
@@ -299,19 +300,13 @@ fn parse_nsap(
 ) -> Result<(), ZoneSyntaxError> {
     let text = fields.require_text(field_name)?;
     let digits = text.strip_prefix("0x").or(text.strip_prefix("0X")).map(|digits| digits.replace('.', ""));
-    let digits = digits.filter(|digits| {
-        !digits.is_empty() && digits.len() % 2 == 0 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
-    });
-    let digits = digits.ok_or_else(|| {
+    let bytes = digits.and_then(|digits| decode_hex(&digits)).filter(|bytes| !bytes.is_empty());
+    let bytes = bytes.ok_or_else(|| {
         fields.error_at_last_token(&format!(
             "invalid {field_name} `%`: expected `0x` followed by pairs of hexadecimal digits"
         ))
     })?;
-    let byte_at = |offset| {
-        u8::from_str_radix(&digits[offset..offset + 2], 16)
-            .expect("two validated hexadecimal digits should parse as a u8")
-    };
-    out.extend((0..digits.len()).step_by(2).map(byte_at));
+    out.extend_from_slice(&bytes);
     Ok(())
 }
 
