@@ -194,25 +194,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         counters: Arc<QueryCounters>,
         responder: Rc<RefCell<ThreadResponder>>,
     ) -> DnsConnection<S> {
-        let pending_input = Vec::new();
-        let pending_output = PendingOutput::default();
-        let transfers = VecDeque::new();
-        let deferred_count = 0;
-        let deferred_responses = None;
-        let is_eof = false;
         DnsConnection {
             stream,
             endpoints,
             is_client_known,
             counters,
             responder,
-            pending_input,
-            pending_output,
-            deferred_count,
-            deferred_responses,
+            pending_input: Vec::new(),
+            pending_output: PendingOutput::default(),
+            deferred_count: 0,
+            deferred_responses: None,
             blocked_job: None,
-            transfers,
-            is_eof,
+            transfers: VecDeque::new(),
+            is_eof: false,
         }
     }
 
@@ -422,12 +416,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> DnsConnection<S> {
         if self.transfers.len() < MAX_TRANSFERS_PER_CONNECTION
             && Rc::strong_count(transfer_permits) <= MAX_TRANSFERS_PER_THREAD
         {
-            let messages = 0;
-            let bytes = 0;
             self.transfers.push_back(ActiveTransfer {
                 transfer,
-                messages_sent: messages,
-                bytes_sent: bytes,
+                messages_sent: 0,
+                bytes_sent: 0,
                 _permit: Rc::clone(transfer_permits),
             });
             return None;
