@@ -17,12 +17,10 @@ use steerdns_core::authority::answer::worker::{DeferredQuery, QueryTime, ReplyAc
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_core::dns::wire::client::DRILL_OPTION;
 use steerdns_core::dns::wire::name::wire_len;
+use steerdns_core::dns::wire::query::HEADER_LEN;
 
 /// The maximum time until a transport notices a shutdown request.
 pub const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The length of a DNS message header (RFC 1035 §4.1.1).
-pub(crate) const HEADER_LEN: usize = 12;
 
 /// A function with the signature of `answer::respond::respond`. Tests substitute their own.
 ///

@@ -8,12 +8,11 @@ use std::sync::{Mutex, Once};
 
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::base::text::encode_hex;
+use steerdns_core::dns::wire::query::HEADER_LEN;
 
 /// How many bytes at the end of a packet are saved while it is handled. They almost always include its OPT
 /// record.
 const TAIL_LEN: usize = 64;
-/// The length of a DNS message header.
-const HEADER_LEN: usize = 12;
 
 thread_local! {
     /// The location and message of this thread's last handler panic.

@@ -19,12 +19,13 @@ use super::responder::ThreadResponder;
 use super::{ConnectionLimits, monotonic_now};
 use crate::acl::mask_client_if_privileged;
 use crate::deferred::{BlockedJob, SlowPathJob};
-use crate::handler::{HEADER_LEN, HandlerContext, QueryAction, read_header, write_servfail};
+use crate::handler::{HandlerContext, QueryAction, read_header, write_servfail};
 use crate::panics::HandlerPanicGuard;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::transfer::ZoneTransfer;
 use steerdns_core::authority::answer::worker::{DeferredQuery, Transport};
+use steerdns_core::dns::wire::query::HEADER_LEN;
 use steerdns_core::dns::zone::record::rtype;
 
 /// The size of each message's length prefix (RFC 1035 §4.2.2).
