@@ -1,7 +1,6 @@
 //! The slow path: a queue for queries that must wait for the first probes, need a signature, or need the disk
 //! or the publisher. Each query carries a callback that sends its response.
 
-use std::fmt;
 use std::pin::Pin;
 
 use tokio::sync::mpsc;
@@ -24,9 +23,11 @@ pub struct SlowPathReceiver {
 }
 
 /// A deferred query, with the callback that sends its response to the client.
+#[derive(derive_more::Debug)]
 pub struct SlowPathJob {
     pub query: DeferredQuery,
     pub endpoints: ExchangeEndpoints,
+    #[debug(skip)]
     send_response: ResponseCallback,
 }
 
@@ -81,12 +82,5 @@ impl SlowPathJob {
     /// the send buffer is full. If the job is dropped instead, the client gets no response.
     pub fn respond(self, message: &[u8]) {
         (self.send_response)(message);
-    }
-}
-
-impl fmt::Debug for SlowPathJob {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SlowPathJob { query, endpoints, send_response: _ } = self;
-        f.debug_struct("SlowPathJob").field("query", query).field("endpoints", endpoints).finish()
     }
 }

@@ -19,6 +19,8 @@ use steerdns_core::base::cert_expiry;
 use steerdns_core::base::lock::lock_ignore_poison;
 
 /// The current TLS certificate and the files that it is loaded from.
+#[derive(derive_more::Debug)]
+#[debug("CertResolver({paths:?})")]
 pub struct CertResolver {
     paths: [PathBuf; 2],
     files: Mutex<FileState>,
@@ -118,12 +120,6 @@ impl ResolvesServerCert for CertResolver {
     /// Ignores SNI.
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.current.load_full()
-    }
-}
-
-impl fmt::Debug for CertResolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CertResolver").field("files", &self.paths).finish_non_exhaustive()
     }
 }
 

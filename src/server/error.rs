@@ -1,20 +1,12 @@
 //! The errors and reply channel that all layers share.
 
-use std::fmt;
-
 use tokio::sync::oneshot;
 
 use steerdns_io::admin::error::AdminError;
 
 /// A message that explains why the server failed to start.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
 pub struct StartError(pub String);
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// The message for a request that got no reply because of shutdown.
 pub(crate) const SHUTTING_DOWN: &str = "the server is shutting down";

@@ -35,6 +35,8 @@ type WriteFn = Arc<Mutex<dyn FnMut(&Path) -> io::Result<()> + Send>>;
 type WriteCallback = Box<dyn FnOnce(&Result<(), String>) + Send>;
 
 /// Queues state files for the writer thread.
+#[derive(derive_more::Debug)]
+#[debug("StateWriter")]
 pub(crate) struct StateWriter {
     queue: Arc<WriteQueue>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -81,12 +83,6 @@ struct PendingWrite {
 impl WriteQueue {
     fn lock(&self) -> MutexGuard<'_, WriteQueueState> {
         lock_ignore_poison(&self.state)
-    }
-}
-
-impl std::fmt::Debug for StateWriter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StateWriter").finish_non_exhaustive()
     }
 }
 

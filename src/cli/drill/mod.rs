@@ -91,19 +91,15 @@ const OFFLINE_NOTE: &str =
     "This simulation ignores current outages and runtime overrides; use `--live` to include them.";
 
 /// Why a drill produced no result.
+#[derive(derive_more::From)]
 pub(crate) enum DrillError {
     /// The command line is invalid.
     Usage(String),
     /// The operator canceled the drill before it started.
     Canceled,
     /// The drill could not be run, or was aborted.
+    #[from]
     Failed(String),
-}
-
-impl From<String> for DrillError {
-    fn from(message: String) -> DrillError {
-        DrillError::Failed(message)
-    }
 }
 
 impl DrillArgs {

@@ -1,7 +1,6 @@
 //! Finds the running server, and sends requests to its control socket.
 
 use std::cell::OnceCell;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -140,6 +139,7 @@ pub(crate) fn extract_outcome(reply: &str) -> String {
 }
 
 /// Why a request to the running server failed. Each variant holds the message for the operator.
+#[derive(derive_more::Display)]
 pub(crate) enum ControlError {
     /// No server was found, or the connection broke.
     Unreachable(String),
@@ -149,16 +149,6 @@ pub(crate) enum ControlError {
     Rejected(String),
     /// The server would accept the request if it were confirmed.
     Unconfirmed(String),
-}
-
-impl fmt::Display for ControlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (ControlError::Unreachable(message)
-        | ControlError::PermissionDenied(message)
-        | ControlError::Rejected(message)
-        | ControlError::Unconfirmed(message)) = self;
-        f.write_str(message)
-    }
 }
 
 impl From<ControlError> for String {

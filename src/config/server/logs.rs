@@ -1,6 +1,5 @@
 //! Parses `[log]` and `[dnstap]` in steerdns.toml.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,19 +75,11 @@ pub struct DnstapConfig {
     pub sample: f64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum DnstapEndpoint {
+    #[display("{}", _0.display())]
     Unix(PathBuf),
     Tcp(SocketAddr),
-}
-
-impl fmt::Display for DnstapEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DnstapEndpoint::Unix(path) => write!(f, "{}", path.display()),
-            DnstapEndpoint::Tcp(address) => write!(f, "{address}"),
-        }
-    }
 }
 
 const LEVELS: [(&str, LogLevel); 5] = [

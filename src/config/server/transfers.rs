@@ -27,25 +27,17 @@ pub struct RawTsigKey {
 }
 
 /// The source of a TSIG secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub enum RawTsigSecret {
     /// The secret is in the configuration file.
+    #[debug("<redacted>")]
     Inline(Vec<u8>),
     /// The secret is in a separate file.
+    #[debug("a secret in {}", _0.value.display())]
     File(SpannedValue<PathBuf>),
     /// The secret is missing or invalid. An error has been reported.
+    #[debug("no secret")]
     Invalid,
-}
-
-impl std::fmt::Debug for RawTsigSecret {
-    /// Never reveals an inline secret.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            RawTsigSecret::Inline(_) => f.write_str("<redacted>"),
-            RawTsigSecret::File(path) => write!(f, "a secret in {}", path.value.display()),
-            RawTsigSecret::Invalid => f.write_str("no secret"),
-        }
-    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -160,28 +160,16 @@ pub enum MetricKind {
 }
 
 /// The value of a sample. Integers keep their full precision.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, derive_more::From)]
 pub enum MetricValue {
     Integer(u64),
     /// A measurement; NaN if unknown.
     Float(f64),
 }
 
-impl From<u64> for MetricValue {
-    fn from(value: u64) -> MetricValue {
-        MetricValue::Integer(value)
-    }
-}
-
 impl From<usize> for MetricValue {
     fn from(value: usize) -> MetricValue {
         MetricValue::Integer(value as u64)
-    }
-}
-
-impl From<f64> for MetricValue {
-    fn from(value: f64) -> MetricValue {
-        MetricValue::Float(value)
     }
 }
 

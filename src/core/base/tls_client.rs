@@ -1,7 +1,6 @@
 //! TLS client configuration for health checks and alert receivers: server verification and client
 //! certificates.
 
-use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -94,7 +93,8 @@ impl ChainVerifier {
 }
 
 /// A client certificate with its chain and its private key.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClientIdentity {{ .. }}")]
 pub struct ClientIdentity(Arc<CertifiedKey>);
 
 /// Why a client certificate and key were rejected. No variant contains file contents.
@@ -135,12 +135,6 @@ impl PartialEq for ClientIdentity {
 }
 
 impl Eq for ClientIdentity {}
-
-impl fmt::Debug for ClientIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientIdentity").finish_non_exhaustive()
-    }
-}
 
 /// The root certificates that a server's certificate is verified against.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! Compares a zone with its delegation in the parent zone (RFC 1034 §4.2.2), and with what its nameservers serve.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -85,23 +84,15 @@ pub enum AnswerValue {
     Target(Name),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum SurveyFailure {
+    #[display("no route")]
     NoRoute,
     NoResponse(String),
     BadResponse(String),
     /// The response had the RA flag, but not the AA flag.
+    #[display("answered by a resolver")]
     FromResolver,
-}
-
-impl fmt::Display for SurveyFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            SurveyFailure::NoRoute => "no route",
-            SurveyFailure::FromResolver => "answered by a resolver",
-            SurveyFailure::NoResponse(reason) | SurveyFailure::BadResponse(reason) => reason.as_str(),
-        })
-    }
 }
 
 /// An NS or glue record in the parent zone, by the nameserver's name.

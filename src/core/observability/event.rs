@@ -2,7 +2,6 @@
 //! [`EventPayload`], and readers decide by the payload, never by the message.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -175,7 +174,8 @@ pub enum EventPayload {
 }
 
 /// The node address and health check that an event is about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{cluster}/{node} {address} (health check \"{check}\")")]
 pub struct EventTarget {
     pub cluster: String,
     pub node: String,
@@ -232,13 +232,6 @@ impl From<&ProbeSpec> for EventTarget {
             address: spec.format_address(),
             check: spec.key.check.to_string(),
         }
-    }
-}
-
-impl fmt::Display for EventTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let EventTarget { cluster, node, address, check } = self;
-        write!(f, "{cluster}/{node} {address} (health check \"{check}\")")
     }
 }
 

@@ -1,7 +1,6 @@
 //! Node discovery settings: a cluster's `inventory` key, which says where its nodes are listed and which lists
 //! are acceptable.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,11 +27,13 @@ pub struct NodeDiscovery {
     pub probes_listed_port: bool,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, derive_more::Display)]
 pub enum DiscoverySource {
     /// An HTTP endpoint in the format of Prometheus's `http_sd`.
+    #[display("{_0:?}")]
     Url(DiscoveryEndpoint),
     /// A file in the format of Prometheus's `file_sd`.
+    #[display("{}", _0.display())]
     File(PathBuf),
     /// The A and AAAA records of a name.
     DnsAddresses(Name),
@@ -41,7 +42,9 @@ pub enum DiscoverySource {
 }
 
 /// An HTTP endpoint that lists nodes.
-#[derive(Clone, PartialEq)]
+/// Formatting omits the query and the headers, which may contain secrets.
+#[derive(Clone, PartialEq, derive_more::Debug)]
+#[debug("{}", url.split(['?', '#']).next().unwrap_or_default())]
 pub struct DiscoveryEndpoint {
     /// The `http` or `https` URL. It has no user information, but its query may contain a secret.
     pub url: String,
@@ -78,23 +81,5 @@ impl DiscoverySource {
             DiscoverySource::File(_) => "file",
             DiscoverySource::DnsAddresses(_) | DiscoverySource::DnsSrv(_) => "dns",
         }
-    }
-}
-
-impl fmt::Display for DiscoverySource {
-    /// Writes the URL without its query, which may contain a secret, or the path or the DNS name.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DiscoverySource::Url(endpoint) => write!(f, "{endpoint:?}"),
-            DiscoverySource::File(path) => write!(f, "{}", path.display()),
-            DiscoverySource::DnsAddresses(name) | DiscoverySource::DnsSrv(name) => write!(f, "{name}"),
-        }
-    }
-}
-
-impl fmt::Debug for DiscoveryEndpoint {
-    /// Writes only the URL without its query, because the query and the headers may contain secrets.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.url.split(['?', '#']).next().unwrap_or_default())
     }
 }

@@ -1,7 +1,6 @@
 //! Validates the addresses that an inventory lists for a cluster, and groups them into nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -47,25 +46,31 @@ pub struct NodeList {
 }
 
 /// Why a list of nodes is rejected, or one of its entries is skipped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The messages do not repeat invalid labels, which may be long or contain control characters.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum NodeListError {
-    /// The cluster does not set `inventory`.
+    #[display("the cluster has no `inventory`")]
     NoInventory,
-    /// The list has more nodes than `max` allows.
+    #[display("the list has {count} nodes, but `max` is {max}")]
     TooManyNodes { count: usize, max: usize },
     /// The listed and the configured nodes together have more addresses in this family than a cluster can.
+    #[display("the cluster would have more than {FAMILY_ADDRESSES_MAX} {} addresses", _0.name())]
     TooManyAddresses(IpFamily),
     /// The list is not empty, but all of its addresses are outside `networks`. Contains the first one.
+    #[display("all listed addresses, such as {_0}, are outside `networks`")]
     OutsideNetworks(IpAddr),
-    /// The name of this address's node is not a DNS label.
+    #[display(
+        "invalid `{NAME_LABEL}` label for {_0}: expected a DNS label of up to {NAME_LEN_MAX} letters, \
+         digits and hyphens"
+    )]
     InvalidName(IpAddr),
-    /// The weight of this address's node is not an integer in the valid range.
+    #[display("invalid `{WEIGHT_LABEL}` label for {_0}: expected an integer from 1 to {WEIGHT_MAX}")]
     InvalidWeight(IpAddr),
-    /// The node with this key is listed with different weights.
+    #[display("node `{_0}` is listed with different `{WEIGHT_LABEL}` labels")]
     ConflictingWeights(String),
-    /// This address is listed under different names.
+    #[display("{_0} is listed with different `{NAME_LABEL}` labels")]
     ConflictingNames(IpAddr),
-    /// A listed node has this key, but so does a configured node with other addresses.
+    #[display("node `{_0}` is already defined in clusters.toml with other addresses")]
     NameInUse(String),
 }
 
@@ -199,48 +204,6 @@ impl NodeList {
 
     pub(super) fn has_port(&self, ip: IpAddr, port: u16) -> bool {
         self.ports.contains(&(ip, port))
-    }
-}
-
-impl fmt::Display for NodeListError {
-    /// Does not repeat invalid labels, because they may be long or contain control characters.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NodeListError::NoInventory => f.write_str("the cluster has no `inventory`"),
-            NodeListError::TooManyNodes { count, max } => {
-                write!(f, "the list has {count} nodes, but `max` is {max}")
-            }
-            NodeListError::TooManyAddresses(family) => {
-                write!(
-                    f,
-                    "the cluster would have more than {FAMILY_ADDRESSES_MAX} {} addresses",
-                    family.name()
-                )
-            }
-            NodeListError::OutsideNetworks(ip) => {
-                write!(f, "all listed addresses, such as {ip}, are outside `networks`")
-            }
-            NodeListError::InvalidName(ip) => write!(
-                f,
-                "invalid `{NAME_LABEL}` label for {ip}: expected a DNS label of up to {NAME_LEN_MAX} letters, \
-                 digits and hyphens"
-            ),
-            NodeListError::InvalidWeight(ip) => {
-                write!(
-                    f,
-                    "invalid `{WEIGHT_LABEL}` label for {ip}: expected an integer from 1 to {WEIGHT_MAX}"
-                )
-            }
-            NodeListError::ConflictingWeights(key) => {
-                write!(f, "node `{key}` is listed with different `{WEIGHT_LABEL}` labels")
-            }
-            NodeListError::ConflictingNames(ip) => {
-                write!(f, "{ip} is listed with different `{NAME_LABEL}` labels")
-            }
-            NodeListError::NameInUse(key) => {
-                write!(f, "node `{key}` is already defined in clusters.toml with other addresses")
-            }
-        }
     }
 }
 

@@ -118,20 +118,15 @@ impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
 }
 
 /// Why a request over the control socket failed.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub enum CallError {
     /// The server cannot be reached, or the connection broke.
+    #[from]
     Io(io::Error),
     /// The server rejected the request with this message.
     Rejected(String),
     /// The server rejected the request with this message, but would accept it if it were confirmed.
     Unconfirmed(String),
-}
-
-impl From<io::Error> for CallError {
-    fn from(error: io::Error) -> CallError {
-        CallError::Io(error)
-    }
 }
 
 /// Sends a request to the server at the socket `path` and returns the response body.

@@ -1,8 +1,7 @@
 //! The error type of admin requests.
 
-use std::fmt;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{message}")]
 pub struct AdminError {
     /// The cause, from which the route derives the HTTP status.
     pub kind: AdminErrorKind,
@@ -56,12 +55,6 @@ impl AdminError {
 
     pub fn internal(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Internal, message: message.into() }
-    }
-}
-
-impl fmt::Display for AdminError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
     }
 }
 

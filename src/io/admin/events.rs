@@ -57,14 +57,10 @@ pub struct EventLog {
 }
 
 /// A callback that receives every event.
+#[derive(derive_more::Debug)]
+#[debug("EventTap")]
 struct EventTap(Box<EventTapFn>);
 type EventTapFn = dyn Fn(&EventPayload) + Send + Sync;
-
-impl std::fmt::Debug for EventTap {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EventTap").finish_non_exhaustive()
-    }
-}
 
 #[derive(Debug, Default)]
 struct EventRing {

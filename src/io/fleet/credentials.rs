@@ -48,7 +48,8 @@ const ADMISSION_SUFFIX: &str = ".admitted.steerdns-fleet";
 const SPKI_PREFIX_LEN: usize = 26;
 
 /// The credentials of one fleet server, as stored in the state directory.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("FleetCredentials({name}, <redacted>)")]
 pub struct FleetCredentials {
     pub name: Arc<str>,
     /// The CA certificate.
@@ -61,13 +62,6 @@ pub struct FleetCredentials {
     /// An address of the server that added this one, for steerdns.toml.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
-}
-
-impl std::fmt::Debug for FleetCredentials {
-    /// Omits the keys.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FleetCredentials").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 type CredentialsError = String;

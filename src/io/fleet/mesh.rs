@@ -124,6 +124,8 @@ struct DialedPeer {
 }
 
 /// This server's connections to the other servers of the fleet.
+#[derive(derive_more::Debug)]
+#[debug("FleetMesh({name})")]
 pub struct FleetMesh {
     name: Arc<str>,
     /// The port of our listener.
@@ -140,12 +142,6 @@ pub struct FleetMesh {
     pub rpc: RpcDispatcher,
     /// Bytes sent (index 0) and received (index 1).
     pub traffic_bytes: [AtomicU64; 2],
-}
-
-impl std::fmt::Debug for FleetMesh {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FleetMesh").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 impl FleetMesh {

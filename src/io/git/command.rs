@@ -45,13 +45,17 @@ pub struct GitLimits<'a> {
     pub cancel: &'a AtomicBool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
 pub enum GitError {
+    #[display("`git` is not installed or not in PATH")]
     NotInstalled,
     /// Git exceeded this timeout and was killed.
+    #[display("git timed out after {}s", _0.as_secs())]
     TimedOut(Duration),
     /// Git was canceled through [`GitLimits::cancel`].
+    #[display("the git command was canceled")]
     Canceled,
+    #[display("{}", stderr.clone().unwrap_or_else(|| format!("git failed ({status})")))]
     Exited {
         /// The most relevant line of git's standard error, or `None` if git printed nothing.
         stderr: Option<String>,
@@ -61,22 +65,8 @@ pub enum GitError {
     InvalidCommitId(String),
     /// A commit's signature is missing, untrusted or cannot be verified. Holds the message.
     UnverifiedSignature(String),
+    #[display("git operation failed: {_0}")]
     Io(io::Error),
-}
-
-impl std::fmt::Display for GitError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            GitError::NotInstalled => f.write_str("`git` is not installed or not in PATH"),
-            GitError::TimedOut(timeout) => write!(f, "git timed out after {}s", timeout.as_secs()),
-            GitError::Canceled => f.write_str("the git command was canceled"),
-            GitError::Exited { stderr: None, status } => write!(f, "git failed ({status})"),
-            GitError::Exited { stderr: Some(message), .. }
-            | GitError::InvalidCommitId(message)
-            | GitError::UnverifiedSignature(message) => f.write_str(message),
-            GitError::Io(error) => write!(f, "git operation failed: {error}"),
-        }
-    }
 }
 
 impl std::error::Error for GitError {}

@@ -56,6 +56,8 @@ impl Write for JournalSocket {
 }
 
 /// A tracing layer that writes each event as a journald message.
+#[derive(derive_more::Debug)]
+#[debug("Journal")]
 pub(super) struct JournalLayer(NonBlocking);
 
 impl JournalLayer {
@@ -125,12 +127,6 @@ impl Visit for JournalEntry {
         let name = field.name().replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
         self.append_field(&name, &text);
         self.fields_text += &format!(" {}={text}", field.name());
-    }
-}
-
-impl fmt::Debug for JournalLayer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Journal")
     }
 }
 

@@ -25,7 +25,6 @@ mod response;
 mod smtp;
 pub(crate) mod tls;
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -59,30 +58,18 @@ const RETRY_DELAYS: [Duration; 6] = [
 ];
 
 /// Why a notification was not delivered. Each variant holds a message for the operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum DeliveryError {
     /// A retry may succeed: the receiver is unreachable or failing, or the settings need to be fixed.
     Transient(String),
     /// A retry may succeed after this delay, which the receiver requested.
+    #[display("{_0} (retry requested after {}s)", _1.as_secs_f64().ceil())]
     RetryAfter(String, Duration),
     /// The receiver will never accept this message.
     Permanent(String),
     /// The receiver rejected the message without indicating whether the message or the settings are at fault.
     /// The message is retried, but cannot block the queue for long.
     Ambiguous(String),
-}
-
-impl fmt::Display for DeliveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DeliveryError::RetryAfter(reason, delay) => {
-                write!(f, "{reason} (retry requested after {}s)", delay.as_secs_f64().ceil())
-            }
-            DeliveryError::Transient(reason)
-            | DeliveryError::Permanent(reason)
-            | DeliveryError::Ambiguous(reason) => f.write_str(reason),
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,5 @@
 //! A probe's deadline, which is paused while this server is stalled.
 
-use std::fmt;
 use std::future::{Future, pending};
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -20,7 +19,8 @@ const MAX_OVERSHOOT: Duration = Duration::from_millis(100);
 
 /// The deadline of a probe. Connecting extends it, because a server that accepts a connection and responds
 /// slowly is busy, not down.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
+#[display("within {} ms", self.current_timeout().as_millis())]
 pub(super) struct ProbeDeadline {
     clock: StallClock,
     started: StallClockReading,
@@ -156,13 +156,6 @@ impl ProbeDeadline {
             Some(result) => result,
             None => Err(ProbeError::at_layer(layer, format!("no response {self}"))),
         }
-    }
-}
-
-/// Formats the timeout for error messages, such as `within 400 ms`.
-impl fmt::Display for ProbeDeadline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "within {} ms", self.current_timeout().as_millis())
     }
 }
 

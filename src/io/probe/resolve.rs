@@ -43,7 +43,8 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
 const ATTRIBUTION_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// The caching resolver that a check's probes use.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("TargetResolver")]
 pub(super) struct TargetResolver(Arc<Mutex<Option<CachedResolver>>>);
 
 struct CachedResolver {
@@ -51,12 +52,6 @@ struct CachedResolver {
     configured_servers: Arc<[SocketAddr]>,
     /// The servers in resolv.conf when `resolver` was built. `None` if it does not use them.
     system_servers: Option<Vec<IpAddr>>,
-}
-
-impl std::fmt::Debug for TargetResolver {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TargetResolver")
-    }
 }
 
 /// What the lookups of a target's name have shown.

@@ -1,23 +1,26 @@
 //! Machine-independent paths of the files in a backup, and their names in the archive.
 
-use std::fmt;
-
 /// The state directory that packages use. A restore may always write there, wherever steerdns.toml is.
 pub(super) const PACKAGED_STATE_DIR: &str = "/var/lib/steerdns";
 
 /// The location of a file in a backup, relative to one of the server's directories. The path has no `..`, no
 /// root, and nothing under `.git`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(super) enum EntryPath {
     /// steerdns.toml, under any name.
+    #[display("steerdns.toml")]
     Config,
     /// Under the directory of steerdns.toml.
+    #[display("beside/{_0}")]
     ConfigDir(String),
     /// Under the state directory.
+    #[display("state/{_0}")]
     StateDir(String),
     /// In the git working copy of a commit: the commit ID and the path.
+    #[display("tree/{_0}/{_1}")]
     WorkingCopy(String, String),
     /// Elsewhere on the machine, relative to `/`.
+    #[display("machine/{_0}")]
     Absolute(String),
 }
 
@@ -43,18 +46,6 @@ impl EntryPath {
     /// otherwise.
     pub(super) fn is_valid(&self) -> bool {
         EntryPath::parse(&self.to_string()).as_ref() == Some(self)
-    }
-}
-
-impl fmt::Display for EntryPath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EntryPath::Config => f.write_str("steerdns.toml"),
-            EntryPath::ConfigDir(path) => write!(f, "beside/{path}"),
-            EntryPath::StateDir(path) => write!(f, "state/{path}"),
-            EntryPath::WorkingCopy(id, path) => write!(f, "tree/{id}/{path}"),
-            EntryPath::Absolute(path) => write!(f, "machine/{path}"),
-        }
     }
 }
 

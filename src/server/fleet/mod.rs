@@ -69,6 +69,8 @@ const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// This server's running membership in its fleet.
+#[derive(derive_more::Debug)]
+#[debug("Fleet({})", signer.name)]
 pub(crate) struct Fleet {
     shared: ServerContext,
     settings: files::FleetConfig,
@@ -94,12 +96,6 @@ pub(crate) struct Fleet {
     replication: records::ReplicationState,
     /// Whether this server has just issued its own certificate, and no peer has accepted that yet.
     may_postdate_admission: AtomicBool,
-}
-
-impl std::fmt::Debug for Fleet {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Fleet").field("name", &self.signer.name).finish_non_exhaustive()
-    }
 }
 
 /// What each heartbeat keeps from the previous ones, to avoid slow work.

@@ -119,19 +119,13 @@ pub struct AuthoritySettings {
 }
 
 /// The git commit that the configuration comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{id}{}", if *is_modified { " modified" } else { "" })]
 pub struct GitCommit {
     /// The commit ID, in hexadecimal.
     pub id: Arc<str>,
     /// Whether the configuration has uncommitted changes.
     pub is_modified: bool,
-}
-
-impl std::fmt::Display for GitCommit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let modified = if self.is_modified { " modified" } else { "" };
-        write!(f, "{}{modified}", self.id)
-    }
 }
 
 /// Response rate limiting (RRL) settings.

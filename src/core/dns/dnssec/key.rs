@@ -1,7 +1,5 @@
 //! DNSSEC keys: their DNSKEY and DS records (RFC 4034 §2, §5), and signing with them (RFC 6605, RFC 8080).
 
-use std::fmt;
-
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
 use sha1::Sha1;
@@ -162,19 +160,14 @@ pub enum DsDigest {
 }
 
 /// A private key. Its `Debug` output is redacted.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("<redacted>")]
 pub(crate) struct PrivateKey([u8; PRIVATE_KEY_LEN]);
 
 impl PrivateKey {
     /// Returns the raw private key, for writing to its key file.
     pub(crate) fn as_bytes(&self) -> &[u8; PRIVATE_KEY_LEN] {
         &self.0
-    }
-}
-
-impl fmt::Debug for PrivateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<redacted>")
     }
 }
 
@@ -194,14 +187,9 @@ enum SigningKeyPair {
 }
 
 /// The system's random number generator failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("the system's random number generator failed")]
 pub struct RngError;
-
-impl fmt::Display for RngError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the system's random number generator failed")
-    }
-}
 
 impl DnssecKey {
     /// Generates a key whose tag differs from those of `existing_keys`, since key files and DS records

@@ -7,7 +7,6 @@
 //! clusters whose answers changed. If an RRset is not yet signed, steerdns waits for the signature instead of
 //! returning an older answer that could contain a failed node.
 
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,6 +36,8 @@ pub(crate) struct RrsetSignature {
 }
 
 /// The signatures that this server has generated, cached for later answers.
+#[derive(derive_more::Debug)]
+#[debug("SignatureCache")]
 pub struct SignatureCache {
     shards: Box<[ArcSwap<CacheShard>]>,
     write_lock: Mutex<()>,
@@ -47,12 +48,6 @@ pub struct SignatureCache {
 }
 
 type CacheShard = HashTable<(RrsetFingerprint, RrsetSignature)>;
-
-impl fmt::Debug for SignatureCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignatureCache").finish_non_exhaustive()
-    }
-}
 
 impl Default for SignatureCache {
     fn default() -> SignatureCache {

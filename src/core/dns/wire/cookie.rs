@@ -1,7 +1,6 @@
 //! DNS cookies (RFC 7873) with interoperable server cookies (RFC 9018), so that the servers of an anycast set
 //! accept each other's cookies.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use siphasher::sip::SipHasher24;
@@ -64,7 +63,8 @@ pub enum CookieStatus {
 ///
 /// To rotate a secret (RFC 9018 §5), append the new one on all servers, then move it to the front on all
 /// servers, and remove the old one an hour later.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("{} secrets", _0.len())]
 pub struct CookieSecrets(Box<[[u8; COOKIE_SECRET_LEN]]>);
 
 impl CookieSecrets {
@@ -98,13 +98,6 @@ impl CookieSecrets {
             status,
             concat_cookies(&cookie.client, &generate_server_cookie(primary, &cookie.client, peer, now)),
         ))
-    }
-}
-
-impl fmt::Debug for CookieSecrets {
-    /// Writes only the number of secrets, not their values.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} secrets", self.0.len())
     }
 }
 

@@ -10,37 +10,26 @@ pub(crate) const LABEL_LEN_MAX: usize = 63;
 /// A domain name in uncompressed wire format: 1 to 255 bytes, with ASCII letters in lowercase.
 ///
 /// Names compare equal regardless of their original case (RFC 4343).
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Name(Box<[u8]>);
 
 /// Why a string is not a valid domain name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum NameError {
-    /// The string is empty.
+    #[display("the name is empty")]
     Empty,
     /// Two consecutive dots, or a leading dot.
+    #[display("the name contains an empty label")]
     EmptyLabel,
-    /// A label is longer than 63 bytes.
+    #[display("a label is longer than 63 bytes")]
     LabelTooLong,
-    /// The name is longer than 255 bytes.
+    #[display("the name is longer than 255 bytes")]
     TooLong,
-    /// A backslash is not followed by a character or by three digits up to 255.
+    #[display("`\\` must be followed by a non-digit or by three digits (000 to 255)")]
     BadEscape,
-    /// A relative name without a known origin.
+    #[display("the name is relative, but no origin is set")]
     Relative,
-}
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            NameError::Empty => "the name is empty",
-            NameError::EmptyLabel => "the name contains an empty label",
-            NameError::LabelTooLong => "a label is longer than 63 bytes",
-            NameError::TooLong => "the name is longer than 255 bytes",
-            NameError::BadEscape => "`\\` must be followed by a non-digit or by three digits (000 to 255)",
-            NameError::Relative => "the name is relative, but no origin is set",
-        })
-    }
 }
 
 impl Name {
@@ -328,12 +317,6 @@ impl fmt::Display for Name {
             f.write_str(".")?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
     }
 }
 

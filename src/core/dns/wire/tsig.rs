@@ -68,7 +68,8 @@ impl TsigAlgorithm {
 }
 
 /// A key shared with a client or a secondary: a secret and its name.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{name} ({algorithm:?})")]
 pub struct TsigKey {
     /// The key's name, which must match on both sides.
     pub name: Name,
@@ -114,13 +115,6 @@ impl TsigKey {
     fn max_record_len(&self) -> usize {
         let rdata_len = self.algorithm.wire_name().len() + 16 + self.algorithm.mac_len() + 6;
         self.name.as_wire().len() + 10 + rdata_len
-    }
-}
-
-impl fmt::Debug for TsigKey {
-    /// Writes the key's name and algorithm, but not its secret.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({:?})", self.name, self.algorithm)
     }
 }
 

@@ -2,7 +2,6 @@
 //! TXT RRset. UPDATE and the API add and remove the tokens, which also expire.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,11 +62,11 @@ pub enum TokenChange {
 }
 
 /// Why a token was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum AddTokenError {
-    /// The name already has [`TOKENS_PER_NAME_MAX`] tokens.
+    #[display("the name already has the maximum of {TOKENS_PER_NAME_MAX} ACME challenge tokens")]
     TooManyTokens,
-    /// The token is longer than [`TOKEN_RDATA_LEN_MAX`], or is not valid TXT RDATA.
+    #[display("an ACME challenge token must be valid TXT data of at most {} bytes", TOKEN_RDATA_LEN_MAX - 1)]
     InvalidRdata,
 }
 
@@ -162,23 +161,6 @@ fn is_valid_token_rdata(rdata: &[u8]) -> bool {
 pub fn encode_txt_rdata(text: &str) -> Option<Box<[u8]>> {
     let len = u8::try_from(text.len()).ok()?;
     Some([&[len][..], text.as_bytes()].concat().into())
-}
-
-impl fmt::Display for AddTokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AddTokenError::TooManyTokens => {
-                write!(f, "the name already has the maximum of {TOKENS_PER_NAME_MAX} ACME challenge tokens")
-            }
-            AddTokenError::InvalidRdata => {
-                write!(
-                    f,
-                    "an ACME challenge token must be valid TXT data of at most {} bytes",
-                    TOKEN_RDATA_LEN_MAX - 1
-                )
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The names of all zones at load time: which exist, which are occluded, and where CNAMEs lead.
 
-use std::fmt;
 use std::hash::BuildHasher;
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
@@ -66,15 +65,10 @@ pub enum SteeredKind {
 }
 
 /// An RRset does not fit in a DNS message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("a response for `{owner}` exceeds the maximum DNS message size of 65,535 bytes")]
 pub struct RrsetTooLargeError {
     pub owner: Name,
-}
-
-impl fmt::Display for RrsetTooLargeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a response for `{}` exceeds the maximum DNS message size of 65,535 bytes", self.owner)
-    }
 }
 
 impl RrsetTooLargeError {

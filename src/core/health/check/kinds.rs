@@ -1,6 +1,5 @@
 //! Settings for each kind of health check.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,8 +33,9 @@ pub struct HttpCheck {
 }
 
 /// The value expected at a JSON pointer.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, derive_more::Display)]
 pub enum ExpectedJsonValue {
+    #[display("\"{_0}\"")]
     String(String),
     Number(f64),
     Boolean(bool),
@@ -47,16 +47,6 @@ impl ExpectedJsonValue {
             ExpectedJsonValue::String(text) => value.as_str() == Some(text),
             ExpectedJsonValue::Number(number) => value.as_f64() == Some(*number),
             ExpectedJsonValue::Boolean(flag) => value.as_bool() == Some(*flag),
-        }
-    }
-}
-
-impl fmt::Display for ExpectedJsonValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ExpectedJsonValue::String(text) => write!(f, "\"{text}\""),
-            ExpectedJsonValue::Number(number) => number.fmt(f),
-            ExpectedJsonValue::Boolean(flag) => flag.fmt(f),
         }
     }
 }

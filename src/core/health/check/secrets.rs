@@ -1,6 +1,5 @@
 //! The secrets of a check, which are loaded from separate files.
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::base::tls_client::ClientIdentity;
@@ -10,7 +9,8 @@ pub const KEY_PLACEHOLDER: &str = "${KEY}";
 
 /// The contents of a check's `key_file`, `passphrase_file` and `client_key`. The check's other settings keep
 /// the placeholder [`KEY_PLACEHOLDER`], so that a message that quotes a setting never reveals the key.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("secrets")]
 pub struct CheckSecrets {
     /// The value of [`KEY_PLACEHOLDER`]: a single token of visible ASCII.
     pub key: Option<Arc<str>>,
@@ -30,11 +30,5 @@ impl CheckSecrets {
     /// may contain the key.
     pub fn redact_key(&self, message: &str) -> String {
         self.key.as_ref().map_or_else(|| message.into(), |key| message.replace(&**key, KEY_PLACEHOLDER))
-    }
-}
-
-impl fmt::Debug for CheckSecrets {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("secrets")
     }
 }

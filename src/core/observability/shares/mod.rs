@@ -7,7 +7,6 @@
 pub mod tracker;
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -44,7 +43,8 @@ impl ClusterShareBasis {
 }
 
 /// A cluster's share of all traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, derive_more::Display)]
+#[display("{} of {}", format_percent(*fraction), of.label())]
 pub struct ClusterShare {
     /// The share, from 0 to 1.
     pub fraction: f64,
@@ -58,12 +58,6 @@ impl ClusterShare {
             (ClusterShareBasis::AddressSpace, Some(largest)) => format!("{self}{}", largest.qualify_mean()),
             _ => self.to_string(),
         }
-    }
-}
-
-impl fmt::Display for ClusterShare {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", format_percent(self.fraction), self.of.label())
     }
 }
 

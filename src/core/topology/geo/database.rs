@@ -52,11 +52,15 @@ pub struct DatabaseInfo {
     pub has_ipv6: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum DatabaseError {
     /// The file is corrupt or not a MaxMind database.
+    #[display("invalid GeoIP database `{name}`: {cause}")]
     Corrupt { name: String, cause: String },
     /// No record has any of the fields that we read.
+    #[display(
+        "GeoIP database `{name}` (type `{kind}`) contains no country, subdivision, coordinate or ASN data"
+    )]
     NoUsableFields {
         name: String,
         /// The database type from the file's metadata.
@@ -67,21 +71,6 @@ pub enum DatabaseError {
 impl DatabaseError {
     fn from_io(name: &str, error: &io::Error) -> DatabaseError {
         DatabaseError::Corrupt { name: name.into(), cause: error.to_string() }
-    }
-}
-
-impl fmt::Display for DatabaseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DatabaseError::Corrupt { name, cause } => {
-                write!(f, "invalid GeoIP database `{name}`: {cause}")
-            }
-            DatabaseError::NoUsableFields { name, kind } => write!(
-                f,
-                "GeoIP database `{name}` (type `{kind}`) contains no country, subdivision, coordinate or \
-                 ASN data"
-            ),
-        }
     }
 }
 

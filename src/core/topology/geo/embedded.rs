@@ -1,6 +1,5 @@
 //! The built-in GeoIP tables, which are compiled into the binary. `geoip/tools` generates them.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use super::database::{self, GeoDatabase};
@@ -23,7 +22,8 @@ pub enum BuiltinTable {
     Regions,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{source} as of {date}, {license} ({copyright})")]
 pub struct BuiltinTableInfo {
     /// The data that the table was generated from.
     pub source: &'static str,
@@ -36,12 +36,6 @@ pub struct BuiltinTableInfo {
     pub copyright: &'static str,
     /// The text and URL of the link that the license requires on web pages, if any.
     pub link: Option<(&'static str, &'static str)>,
-}
-
-impl fmt::Display for BuiltinTableInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} as of {}, {} ({})", self.source, self.date, self.license, self.copyright)
-    }
 }
 
 impl BuiltinTable {

@@ -7,7 +7,8 @@ use std::net::IpAddr;
 pub const EARTH_RADIUS_KM: f64 = 6371.0088;
 
 /// Geographic coordinates in degrees: `lat` -90..=90, `lon` -180..=180.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, derive_more::Display)]
+#[display("{lat:.2};{lon:.2}")]
 pub struct GeoPoint {
     lat: f64,
     lon: f64,
@@ -49,7 +50,9 @@ impl GeoPoint {
 }
 
 /// An ISO 3166-1 alpha-2 country code, such as `MY`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display, derive_more::Debug)]
+#[display("{}", self.code())]
+#[debug("{self}")]
 pub struct Country([u8; 2]);
 
 impl Country {
@@ -76,7 +79,8 @@ impl Country {
 }
 
 /// An ISO 3166-2 subdivision code, such as `US-CA`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Subdivision {
     country: Country,
     /// One to three letters or digits, padded with zeros.
@@ -203,7 +207,9 @@ pub enum Precision {
 }
 
 /// An IP prefix: an address whose host bits are zero, and a prefix length.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display, derive_more::Debug)]
+#[display("{address}/{prefix_len}")]
+#[debug("{self}")]
 pub struct Prefix {
     address: IpAddr,
     prefix_len: u8,
@@ -262,47 +268,11 @@ impl Prefix {
     }
 }
 
-impl fmt::Display for Prefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix_len)
-    }
-}
-
-impl fmt::Debug for Prefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
-    }
-}
-
-impl fmt::Display for Country {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.code())
-    }
-}
-
-impl fmt::Debug for Country {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.code())
-    }
-}
-
 impl fmt::Display for Subdivision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part: &[u8] = &self.part;
         let end = part.iter().position(|&byte| byte == 0).unwrap_or(part.len());
         write!(f, "{}-{}", self.country, part[..end].escape_ascii())
-    }
-}
-
-impl fmt::Debug for Subdivision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
-    }
-}
-
-impl fmt::Display for GeoPoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.2};{:.2}", self.lat, self.lon)
     }
 }
 

@@ -18,6 +18,8 @@ const PBKDF2_ROUNDS: NonZeroU32 =
 const KEY_MATERIAL_HEADER: [u8; 16] = [0x12, 0x20, 0x29, 1, 0, 0, 0, 0, 2, 0, 2, 0, 0, 0, 4, 4];
 
 /// The key that wraps stream keys. Deriving it takes milliseconds, so all probes of a check share one.
+#[derive(derive_more::Debug)]
+#[debug("<redacted>")]
 pub(crate) struct WrappingKey {
     /// The half of the salt from which the key is derived.
     salt: [u8; 8],
@@ -52,12 +54,6 @@ impl WrappingKey {
             .wrap_key(&key, &mut wrapped)
             .expect("the key wrap buffer should be 8 bytes longer than the key");
         Ok(StreamKey { salt, key, key_material: [&KEY_MATERIAL_HEADER[..], &salt, &wrapped].concat() })
-    }
-}
-
-impl std::fmt::Debug for WrappingKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("<redacted>")
     }
 }
 

@@ -1,7 +1,6 @@
 //! Validated configuration of alerting and its receivers.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -190,14 +189,9 @@ impl MailTls {
 }
 
 /// A secret string that is redacted in logs.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("<redacted>")]
 pub struct SecretString(pub String);
-
-impl fmt::Debug for SecretString {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<redacted>")
-    }
-}
 
 /// Test fixture, also for the tests of other crates.
 impl WebhookEndpoint {

@@ -1,7 +1,5 @@
 //! Text templates with placeholders such as `{{summary}}`.
 
-use std::fmt;
-
 /// Looks up the value of a placeholder by name.
 pub type PlaceholderLookup<'v> = dyn Fn(&str) -> Option<String> + 'v;
 
@@ -26,30 +24,19 @@ pub enum BodyEscaping {
     Form,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum TemplateError {
     /// `{{` without `}}`.
+    #[display("`{{{{` has no closing `}}}}`")]
     Unclosed,
+    /// The message omits the name, because someone may have put the secret itself between the braces.
+    #[display("unknown placeholder")]
     UnknownPlaceholder(String),
     /// The rendered text is not valid JSON. Contains the parser's message.
+    #[display("the rendered template is not valid JSON ({_0})")]
     InvalidJson(String),
+    #[display("expected form fields (`name=value`) separated by `&`")]
     InvalidForm,
-}
-
-impl fmt::Display for TemplateError {
-    /// Does not name an unknown placeholder, because it might be a secret.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TemplateError::Unclosed => f.write_str("`{{` has no closing `}}`"),
-            // The unknown name is not shown, because someone may have put the secret itself between the
-            // braces.
-            TemplateError::UnknownPlaceholder(_) => f.write_str("unknown placeholder"),
-            TemplateError::InvalidJson(reason) => {
-                write!(f, "the rendered template is not valid JSON ({reason})")
-            }
-            TemplateError::InvalidForm => f.write_str("expected form fields (`name=value`) separated by `&`"),
-        }
-    }
 }
 
 impl MessageTemplate {

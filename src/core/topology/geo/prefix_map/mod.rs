@@ -5,7 +5,6 @@ mod partition;
 pub(crate) mod runs;
 mod view;
 
-use std::fmt;
 use std::sync::Arc;
 
 use self::view::TrieView;
@@ -35,7 +34,8 @@ const NODE_FANOUT: u32 = 1 << NODE_BITS;
 /// ```
 ///
 /// Clones share memory, and different maps can share one trie: see [`merge`].
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("PrefixMap({prefix_count} prefixes)")]
 pub struct PrefixMap {
     root: Arc<[RootEntry]>,
     nodes: Arc<[TrieNode]>,
@@ -346,12 +346,6 @@ impl PrefixMap {
     pub(crate) fn size_bytes(&self) -> usize {
         let trie_bytes = size_of_val(&*self.root) + size_of_val(&*self.nodes) + self.entries.size_bytes();
         self.view.as_ref().map_or(trie_bytes, |view| view.size_bytes(trie_bytes))
-    }
-}
-
-impl fmt::Debug for PrefixMap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PrefixMap({} prefixes)", self.prefix_count)
     }
 }
 
