@@ -69,7 +69,8 @@ use steerdns_core::dns::wire::name::Name;
 const NO_ZONE_MESSAGE: &str = "no importable zones found in the input files";
 
 /// The server or tool whose configuration is imported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum ImportFormat {
     Gdnsd,
     /// Knot DNS with mod-geoip.
@@ -84,22 +85,6 @@ pub enum ImportFormat {
     /// Terraform or OpenTofu: a state or a plan, as JSON.
     Terraform,
     Dnscontrol,
-}
-
-impl ImportFormat {
-    pub(crate) fn cli_name(self) -> &'static str {
-        match self {
-            ImportFormat::Gdnsd => "gdnsd",
-            ImportFormat::Knot => "knot",
-            ImportFormat::Pdns => "pdns",
-            ImportFormat::Route53 => "route53",
-            ImportFormat::Octodns => "octodns",
-            ImportFormat::Bind => "bind",
-            ImportFormat::Nsd => "nsd",
-            ImportFormat::Terraform => "terraform",
-            ImportFormat::Dnscontrol => "dnscontrol",
-        }
-    }
 }
 
 /// Command-line options of an import.
@@ -211,7 +196,7 @@ pub fn import_config(
     shared_policies::merge_equivalent_policies(&mut config);
 
     let source_path = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));
-    let banner = emit::format_banner(format.cli_name(), source_path);
+    let banner = emit::format_banner(format.into(), source_path);
     let mut output_files =
         vec![(PathBuf::from("steerdns.toml"), emit::render_server_toml(&config.databases, &banner))];
     if !config.clusters.is_empty() {

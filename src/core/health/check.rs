@@ -122,7 +122,8 @@ impl HoldDown {
 }
 
 /// What a probe does.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum CheckKind {
     /// A TCP connection.
     Tcp,
@@ -159,6 +160,7 @@ pub enum CheckKind {
     /// A gRPC health service that reports SERVING.
     Grpc(GrpcCheck),
     /// A combination of other checks, without a probe of its own.
+    #[strum(serialize = "several")]
     Composite(CompositeCheck),
 }
 
@@ -175,25 +177,7 @@ impl CheckKind {
     /// Returns the kind's name in the configuration, alerts and the state directory. A composite check is
     /// called `several`, which the configuration writes as `all`, `any` or `at-least`.
     pub fn as_str(&self) -> &'static str {
-        match self {
-            CheckKind::Tcp => "tcp",
-            CheckKind::Http(_) => "http",
-            CheckKind::Https(..) => "https",
-            CheckKind::Rtmp(_) => "rtmp",
-            CheckKind::Rtmps(..) => "rtmps",
-            CheckKind::Srt(_) => "srt",
-            CheckKind::Stun => "stun",
-            CheckKind::Dns(_) => "dns",
-            CheckKind::Icmp(_) => "icmp",
-            CheckKind::Exec(_) => "exec",
-            CheckKind::Agent => "agent",
-            CheckKind::Tls(..) => "tls",
-            CheckKind::Hls(_) => "hls",
-            CheckKind::Flv(_) => "flv",
-            CheckKind::Whip(_) => "whip",
-            CheckKind::Grpc(_) => "grpc",
-            CheckKind::Composite(_) => "several",
-        }
+        self.into()
     }
 
     /// Returns the TLS settings, or `None` for kinds without TLS.

@@ -19,8 +19,9 @@ use crate::steering::path_trouble::PathKey;
 
 /// The kind of an event and its details, as `/events` serializes them. Skipped fields only go into the message
 /// and the log line, so a deserialized payload cannot reproduce its message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(tag = "kind", rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum EventPayload {
     /// The server started answering queries.
     Start {
@@ -96,6 +97,7 @@ pub enum EventPayload {
     },
     /// A new configuration or commit was rejected.
     #[serde(rename = "refused")]
+    #[strum(serialize = "refused")]
     Rejected {
         #[serde(skip_serializing_if = "Option::is_none")]
         commit: Option<String>,
@@ -145,6 +147,7 @@ pub enum EventPayload {
     },
     /// The server started or stopped suspecting that its own network has failed.
     #[serde(rename = "vantage")]
+    #[strum(serialize = "vantage")]
     Isolation {
         #[serde(rename = "doubts")]
         is_suspected: bool,
@@ -238,25 +241,7 @@ impl From<&ProbeSpec> for EventTarget {
 impl EventPayload {
     /// Returns the value of the `kind` key in the event's JSON.
     pub fn kind(&self) -> &'static str {
-        match self {
-            EventPayload::Start { .. } => "start",
-            EventPayload::Verdict { .. } => "verdict",
-            EventPayload::Service { .. } => "service",
-            EventPayload::Override { .. } => "override",
-            EventPayload::Failback { .. } => "failback",
-            EventPayload::Shedding(_) => "shedding",
-            EventPayload::Path { .. } => "path",
-            EventPayload::Reload { .. } => "reload",
-            EventPayload::Rejected { .. } => "refused",
-            EventPayload::Commit { .. } => "commit",
-            EventPayload::Alert { .. } => "alert",
-            EventPayload::Eviction { .. } => "eviction",
-            EventPayload::Inventory(_) => "inventory",
-            EventPayload::Drill { .. } => "drill",
-            EventPayload::Isolation { .. } => "vantage",
-            EventPayload::Certificate { .. } => "certificate",
-            EventPayload::Lost => "lost",
-        }
+        self.into()
     }
 
     /// Returns the message for the event stream and the history.

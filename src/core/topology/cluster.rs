@@ -239,7 +239,8 @@ pub struct StaticOverride {
 }
 
 /// The state that an override forces on a node, regardless of probe results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum OverrideKind {
     /// Gets no new clients but is still probed. A drained node that is up is still served if no other node in
     /// a client's list is up or unknown.
@@ -267,11 +268,7 @@ impl OverrideKind {
 
     /// Returns the keyword in the configuration, the CLI and the API.
     pub fn keyword(self) -> &'static str {
-        match self {
-            OverrideKind::Drain => "drain",
-            OverrideKind::Down => "down",
-            OverrideKind::Up => "up",
-        }
+        self.into()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The query counters of one worker thread.
 
+use strum::VariantArray;
+
 use super::counter_ids::{STEERED_COUNTERS, ZONE_COUNTERS};
 use super::exchange::{EcsScope, ResponseInfo, SteeringDecision, Transport};
 use super::recent_clients::RecentClients;
@@ -121,7 +123,7 @@ pub struct QueryCounters {
     slow_path_rejections: Counter,
     /// Steered answers with a known location, and those without one.
     pub by_location: [Counter; 2],
-    pub(super) steered: Box<[[Counter; ChoiceReason::ALL.len()]; STEERED_COUNTERS]>,
+    pub(super) steered: Box<[[Counter; ChoiceReason::VARIANTS.len()]; STEERED_COUNTERS]>,
     /// The networks that recent steered queries came from.
     pub recent_clients: RecentClients,
 }
@@ -215,7 +217,7 @@ mod tests {
 
     #[test]
     fn reasons_are_listed_in_discriminant_order() {
-        for (i, reason) in ChoiceReason::ALL.iter().enumerate() {
+        for (i, reason) in ChoiceReason::VARIANTS.iter().enumerate() {
             assert_eq!(*reason as usize, i);
         }
     }

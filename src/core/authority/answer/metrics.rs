@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use strum::VariantArray;
+
 use super::counter_ids::{CounterLabels, CounterRegistry, STEERED_COUNTERS, ZONE_COUNTERS};
 use super::counters::{COUNTED_TYPES, QueryCounters, QueryEvent, RCODE_NAMES};
 use crate::authority::plan::{Plan, PoolKind};
@@ -84,7 +86,7 @@ impl QueryTotals {
     fn all_steered_counts(&self) -> impl Iterator<Item = (AnswerCounterId, ChoiceReason, u64)> {
         (0..STEERED_COUNTERS).flat_map(|index| {
             let counts = sum_counters(&self.thread_counters, |counters| &counters.steered[index]);
-            let reasons = ChoiceReason::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0);
+            let reasons = ChoiceReason::VARIANTS.iter().copied().zip(counts).filter(|(_, count)| *count > 0);
             reasons.map(move |(reason, count)| (AnswerCounterId(index as u16), reason, count))
         })
     }

@@ -11,17 +11,20 @@ use crate::health::verdict::Verdict;
 use crate::topology::cluster::{Cluster, OverrideKind};
 
 /// The state of a node or cluster, as shown to operators.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
 pub enum DisplayState {
     /// The node or cluster is in rotation.
     Up,
     /// An override keeps the node in rotation although its checks fail.
+    #[strum(serialize = "forced up")]
     HeldUp,
     /// The node is still in rotation while a failure is being confirmed.
     Suspect,
     /// The node is down at some of its addresses or under some checks. For a cluster, some of its nodes are
     /// down or forced up.
+    #[strum(serialize = "partially down")]
     PartlyDown,
     /// The node is out of rotation because its checks fail.
     Down,
@@ -30,8 +33,10 @@ pub enum DisplayState {
     /// An override keeps new clients away from the node.
     Drained,
     /// An override removes the node from all DNS responses.
+    #[strum(serialize = "forced down")]
     TakenOut,
     /// Overrides remove some nodes of a cluster, and the others are up.
+    #[strum(serialize = "partially out of rotation")]
     PartlyOut,
     /// No service uses the cluster, and nothing probes its nodes.
     Unused,
@@ -44,23 +49,8 @@ pub enum DisplayState {
 }
 
 impl DisplayState {
-    const ALL: [(DisplayState, &str); 12] = [
-        (DisplayState::Up, "up"),
-        (DisplayState::HeldUp, "forced up"),
-        (DisplayState::Suspect, "suspect"),
-        (DisplayState::PartlyDown, "partially down"),
-        (DisplayState::Down, "down"),
-        (DisplayState::Draining, "draining"),
-        (DisplayState::Drained, "drained"),
-        (DisplayState::TakenOut, "forced down"),
-        (DisplayState::PartlyOut, "partially out of rotation"),
-        (DisplayState::Unused, "unused"),
-        (DisplayState::Starting, "starting"),
-        (DisplayState::Unknown, "unknown"),
-    ];
-
     pub fn display_name(self) -> &'static str {
-        DisplayState::ALL[self as usize].1
+        self.into()
     }
 
     /// Derives a node's state from the states of its addresses under each check that services use.

@@ -86,6 +86,7 @@ macro_rules! alert_kinds {
         /// The kinds of alert conditions, in reporting order. A new kind needs a row in the table, code that
         /// detects it, and a section in both docs/runbook.md and docs/zh/runbook.md.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(strum::IntoStaticStr)]
         pub enum AlertKind {
             $($(#[$doc])* $kind,)*
         }
@@ -97,9 +98,7 @@ macro_rules! alert_kinds {
 
             /// Returns the stable name used in messages, metrics and Alertmanager's `alertname`.
             pub fn name(self) -> &'static str {
-                match self {
-                    $(AlertKind::$kind => stringify!($kind),)*
-                }
+                self.into()
             }
 
             /// Returns the fixed severity of alerts of this kind.
@@ -276,8 +275,11 @@ impl AlertKind {
 }
 
 /// The labels that distinguish conditions of the same kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum AlertLabel {
     /// The owner name of a service.
     Service,
@@ -313,25 +315,7 @@ pub enum AlertLabel {
 impl AlertLabel {
     /// Returns the label name used in messages and Alertmanager.
     pub fn name(self) -> &'static str {
-        match self {
-            AlertLabel::Service => "service",
-            AlertLabel::Family => "family",
-            AlertLabel::Cluster => "cluster",
-            AlertLabel::Node => "node",
-            AlertLabel::Address => "address",
-            AlertLabel::Check => "check",
-            AlertLabel::Database => "database",
-            AlertLabel::File => "file",
-            AlertLabel::Zone => "zone",
-            AlertLabel::Target => "target",
-            AlertLabel::Verdict => "verdict",
-            AlertLabel::Nameserver => "nameserver",
-            AlertLabel::Difference => "difference",
-            AlertLabel::Secondary => "secondary",
-            AlertLabel::Key => "key",
-            AlertLabel::Name => "name",
-            AlertLabel::Receiver => "receiver",
-        }
+        self.into()
     }
 }
 
