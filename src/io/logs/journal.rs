@@ -4,7 +4,7 @@
 //! since that is all `journalctl` shows by default. Existing crates for this protocol write on the logging
 //! thread, where a stalled journald would delay the publisher.
 
-use std::fmt::{self, Debug, Write as _};
+use std::fmt::{Debug, Write as _};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;

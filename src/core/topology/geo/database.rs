@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::{fmt, io};
+use std::io;
 
 use hashbrown::HashMap;
 
