@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use maud::Markup;
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
@@ -55,11 +55,8 @@ struct FormRejection {
 }
 
 pub(super) fn routes(permits: &Arc<Semaphore>) -> Router<SharedBackend> {
-    let for_get = Arc::new(ActionState { permits: Arc::clone(permits), results: Mutex::default() });
-    let for_post = Arc::clone(&for_get);
-    let methods = get(move |access, backend, query| get_action(access, backend, query, for_get))
-        .post(move |origin, access, backend, body| post_action(origin, access, backend, body, for_post));
-    Router::new().route(ACTION_PATH, methods)
+    let state = Arc::new(ActionState { permits: Arc::clone(permits), results: Mutex::default() });
+    Router::new().route(ACTION_PATH, get(get_action).post(post_action)).layer(Extension(state))
 }
 
 /// Handles `GET /action`: shows the predicted effect and the form for the `action` and `target` in the query, or
@@ -68,7 +65,7 @@ async fn get_action(
     access: Result<ReadAccess, ApiError>,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    state: Arc<ActionState>,
+    Extension(state): Extension<Arc<ActionState>>,
 ) -> Result<Response, ApiError> {
     access.map_err(add_login_prompt)?;
     if let Some(id) = query_param_u64(query.as_deref(), "result")? {
@@ -100,8 +97,8 @@ async fn post_action(
     origin: SameOriginForm,
     access: Result<ReadAccess, ApiError>,
     State(backend): State<SharedBackend>,
+    Extension(state): Extension<Arc<ActionState>>,
     TextBody(body): TextBody,
-    state: Arc<ActionState>,
 ) -> Result<Response, ApiError> {
     let field = |key: &str| query_param(Some(&body), key).unwrap_or_default().trim().to_owned();
     let mut form = ActionForm {

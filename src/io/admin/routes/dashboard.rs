@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use tokio::sync::Semaphore;
 
 use super::query_param;
@@ -27,22 +27,21 @@ use steerdns_core::observability::explain::AnswerExplanation;
 
 /// `disk_permits` limits how many requests read the disk concurrently.
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
-    let map_permits = Arc::clone(disk_permits);
-    let disk_permits = Arc::clone(disk_permits);
     let style = async || ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], STYLESHEET);
     let script = async || ([(header::CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT);
     Router::new()
-        .route("/", get(move |access, backend, query| get_dashboard(access, backend, query, disk_permits)))
+        .route("/", get(get_dashboard))
         .route("/page.css", get(style))
         .route("/page.js", get(script))
-        .route("/map", get(move |access, backend, query| get_map(access, backend, query, map_permits)))
+        .route("/map", get(get_map))
+        .layer(Extension(Arc::clone(disk_permits)))
 }
 
 async fn get_map(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    disk_permits: Arc<Semaphore>,
+    Extension(disk_permits): Extension<Arc<Semaphore>>,
 ) -> Result<Json<CoverageMap>, ApiError> {
     let value = |key: &str| query_param(query.as_deref(), key).filter(|value| !value.is_empty());
     let request = MapRequest { service: value("name"), rtype: value("type") };
@@ -53,7 +52,7 @@ async fn get_dashboard(
     access: Result<ReadAccess, ApiError>,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    disk_permits: Arc<Semaphore>,
+    Extension(disk_permits): Extension<Arc<Semaphore>>,
 ) -> Result<Response, ApiError> {
     access.map_err(add_login_prompt)?;
     let params = DashboardParams::parse(&query.unwrap_or_default());

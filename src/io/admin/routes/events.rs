@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -40,12 +40,7 @@ const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering")
 
 pub(super) fn routes() -> Router<SharedBackend> {
     let subscriber_permits = Arc::new(Semaphore::new(MAX_SUBSCRIBERS));
-    Router::new().route(
-        "/events",
-        get(move |access, backend, headers, query| {
-            get_events(access, backend, headers, query, subscriber_permits)
-        }),
-    )
+    Router::new().route("/events", get(get_events)).layer(Extension(subscriber_permits))
 }
 
 /// Returns a JSON array if the client requests JSON, and server-sent events otherwise. `subscriber_permits`
@@ -55,7 +50,7 @@ async fn get_events(
     State(backend): State<SharedBackend>,
     headers: HeaderMap,
     RawQuery(query): RawQuery,
-    subscriber_permits: Arc<Semaphore>,
+    Extension(subscriber_permits): Extension<Arc<Semaphore>>,
 ) -> Result<Response, ApiError> {
     // A reconnecting browser sends the ID of its last event, which is newer than the one in its URL.
     let last_event_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
@@ -38,71 +38,38 @@ const MAX_CONCURRENT_PEER_READS: usize = 8;
 /// health check results, so they must not queue up there.
 const MAX_CONCURRENT_LIVE_STATE_READS: usize = 1;
 
-/// `disk_permits` limits how many requests read the disk concurrently.
+/// What the requests of one listener share.
+struct ReadState {
+    coalescer: Arc<ResponseCoalescer>,
+    /// Limits how many requests read the disk concurrently.
+    disk_permits: Arc<Semaphore>,
+    peer_permits: Semaphore,
+    live_state_permits: Semaphore,
+}
+
 pub(super) fn routes(disk_permits: &Arc<Semaphore>) -> Router<SharedBackend> {
-    let (disk_permits, audit_permits, records_permits) =
-        (Arc::clone(disk_permits), Arc::clone(disk_permits), Arc::clone(disk_permits));
-    let coalescer = Arc::<ResponseCoalescer>::default();
-    let peer_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PEER_READS));
-    let live_state_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS));
-
-    let share = || Arc::clone(&coalescer);
-    let for_metrics = share();
-    let for_status = share();
-    let for_plan = share();
-    let for_nodes = share();
-    let for_overrides = share();
-
+    let state = ReadState {
+        coalescer: Arc::default(),
+        disk_permits: Arc::clone(disk_permits),
+        peer_permits: Semaphore::new(MAX_CONCURRENT_PEER_READS),
+        live_state_permits: Semaphore::new(MAX_CONCURRENT_LIVE_STATE_READS),
+    };
     Router::new()
-        .route("/metrics", get(move |access: ReadAccess, backend| get_metrics(access, backend, for_metrics)))
-        .route("/status", get(move |access: ReadAccess, backend| get_status(access, backend, for_status)))
+        .route("/metrics", get(get_metrics))
+        .route("/status", get(get_status))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(get_readiness))
-        .route(
-            "/nodes",
-            get(move |access: ReadAccess, backend, query| get_nodes(access, backend, query, for_nodes)),
-        )
-        .route(
-            "/nodes/pending",
-            get({
-                let peer_permits = Arc::clone(&peer_permits);
-                move |access: ReadAccess, backend, query| {
-                    get_pending_nodes(access, backend, query, peer_permits)
-                }
-            }),
-        )
-        .route(
-            "/overrides",
-            get(move |access: ReadAccess, backend| get_overrides(access, backend, for_overrides)),
-        )
+        .route("/nodes", get(get_nodes))
+        .route("/nodes/pending", get(get_pending_nodes))
+        .route("/overrides", get(get_overrides))
         .route("/drill", get(get_drill))
-        .route(
-            "/live-state",
-            get(move |access: ReadAccess, backend| get_live_state(access, backend, live_state_permits)),
-        )
-        .route("/plan", get(move |access: ReadAccess, backend| get_plan(access, backend, for_plan)))
-        .route(
-            "/explain",
-            get(move |access: ReadAccess, backend, query| {
-                get_explanation(access, backend, query, disk_permits)
-            }),
-        )
-        .route(
-            "/audit",
-            get(move |access: ReadAccess, backend, query| {
-                get_audit_log(access, backend, query, audit_permits)
-            }),
-        )
-        .route(
-            "/records",
-            get(move |access: ReadAccess, backend, query| {
-                get_dynamic_records(access, backend, query, records_permits)
-            }),
-        )
-        .route(
-            "/history",
-            get(move |access: ReadAccess, backend, query| get_history(access, backend, query, peer_permits)),
-        )
+        .route("/live-state", get(get_live_state))
+        .route("/plan", get(get_plan))
+        .route("/explain", get(get_explanation))
+        .route("/audit", get(get_audit_log))
+        .route("/records", get(get_dynamic_records))
+        .route("/history", get(get_history))
+        .layer(Extension(Arc::new(state)))
 }
 
 pub(super) fn json_response(text: impl Into<Body>) -> Response {
@@ -117,26 +84,26 @@ fn serialize_json(value: &impl Serialize) -> Bytes {
 async fn get_metrics(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
-    coalescer: Arc<ResponseCoalescer>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
-    let text = coalescer.get_or_build("metrics", move || backend.metrics().into_text().into()).await?;
+    let text = state.coalescer.get_or_build("metrics", move || backend.metrics().into_text().into()).await?;
     Ok(([(header::CONTENT_TYPE, Exposition::MEDIA_TYPE)], Body::from(text)).into_response())
 }
 
 async fn get_status(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
-    coalescer: Arc<ResponseCoalescer>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
-    coalescer.get_or_build("status", move || serialize_json(&backend.status())).await.map(json_response)
+    state.coalescer.get_or_build("status", move || serialize_json(&backend.status())).await.map(json_response)
 }
 
 async fn get_plan(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
-    coalescer: Arc<ResponseCoalescer>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
-    coalescer.get_or_build("plan", move || serialize_json(&backend.plan())).await.map(json_response)
+    state.coalescer.get_or_build("plan", move || serialize_json(&backend.plan())).await.map(json_response)
 }
 
 /// Handles `GET /readyz`, the readiness probe. It only reveals whether the server is starting, withdrawn or
@@ -152,10 +119,11 @@ async fn get_nodes(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    coalescer: Arc<ResponseCoalescer>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
     let target = query_param(query.as_deref(), "target");
-    let body = coalescer
+    let body = state
+        .coalescer
         .build_unshared(move || backend.nodes(target.as_deref()).map(|nodes| serialize_json(&nodes)))
         .await?;
     body.map(json_response).map_err(ApiError::from)
@@ -165,7 +133,7 @@ async fn get_pending_nodes(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Json<Vec<PendingNode>>, ApiError> {
     let query = query.as_deref();
     let (Some(target), Some(within_ms)) =
@@ -174,16 +142,16 @@ async fn get_pending_nodes(
         return Err(ApiError::new(StatusCode::BAD_REQUEST, "`target` and `within_ms` are required"));
     };
 
-    let _permit = permits.acquire().await;
+    let _permit = state.peer_permits.acquire().await;
     backend.pending_nodes(&target, Duration::from_millis(within_ms)).await.map(Json).map_err(ApiError::from)
 }
 
 async fn get_overrides(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
-    coalescer: Arc<ResponseCoalescer>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
-    coalescer.build_unshared(move || serialize_json(&backend.overrides())).await.map(json_response)
+    state.coalescer.build_unshared(move || serialize_json(&backend.overrides())).await.map(json_response)
 }
 
 async fn get_drill(
@@ -202,25 +170,26 @@ async fn get_drill(
 async fn get_live_state(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
-    permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
-    let _permit = permits.acquire().await;
-    let state = backend.live_state().await?;
-    run_in_background(move || serialize_json(&state)).await.map(json_response)
+    let _permit = state.live_state_permits.acquire().await;
+    let live_state = backend.live_state().await?;
+    run_in_background(move || serialize_json(&live_state)).await.map(json_response)
 }
 
 async fn get_explanation(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    disk_permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
     let request =
         ExplainRequest::from_query_string(&query.unwrap_or_default()).map_err(AdminError::invalid)?;
     let is_json = request.json;
-    let body =
-        run_with_permit(&disk_permits, move || Ok(request.format_explanation(&backend.explain(&request)?)))
-            .await?;
+    let body = run_with_permit(&state.disk_permits, move || {
+        Ok(request.format_explanation(&backend.explain(&request)?))
+    })
+    .await?;
     Ok(if is_json { json_response(body) } else { body.into_response() })
 }
 
@@ -229,10 +198,10 @@ async fn get_audit_log(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    disk_permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Json<Vec<Value>>, ApiError> {
     let count = query_param_u64(query.as_deref(), "last")?.unwrap_or(DEFAULT_AUDIT_ENTRIES);
-    run_with_permit(&disk_permits, move || {
+    run_with_permit(&state.disk_permits, move || {
         backend.audit_entries(usize::try_from(count).unwrap_or(usize::MAX))
     })
     .await
@@ -243,10 +212,10 @@ async fn get_dynamic_records(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    disk_permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Response, ApiError> {
     let query: RecordQuery = deserialize_query(query.as_deref())?;
-    run_with_permit(&disk_permits, move || Ok(serialize_json(&backend.dynamic_records(&query)?)))
+    run_with_permit(&state.disk_permits, move || Ok(serialize_json(&backend.dynamic_records(&query)?)))
         .await
         .map(json_response)
 }
@@ -256,7 +225,7 @@ async fn get_history(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    history_permits: Arc<Semaphore>,
+    Extension(state): Extension<Arc<ReadState>>,
 ) -> Result<Json<HistoryPage>, ApiError> {
     let query = query.as_deref();
     let time_param = |key: &str| {
@@ -279,7 +248,7 @@ async fn get_history(
         period,
         cursor: query_param_u64(query, "from")?.unwrap_or(0),
     };
-    let _permit = history_permits.acquire().await;
+    let _permit = state.peer_permits.acquire().await;
     backend.history(request).await.map(Json).map_err(ApiError::from)
 }
 

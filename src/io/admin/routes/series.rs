@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use tokio::sync::Semaphore;
 
 use super::query_param;
@@ -22,17 +22,14 @@ const MAX_CONCURRENT_RESPONSES: usize = 2;
 
 pub(super) fn routes() -> Router<SharedBackend> {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RESPONSES));
-    Router::new().route(
-        "/series",
-        get(move |access: ReadAccess, backend, query| get_series(access, backend, query, permits)),
-    )
+    Router::new().route("/series", get(get_series)).layer(Extension(permits))
 }
 
 async fn get_series(
     _: ReadAccess,
     State(backend): State<SharedBackend>,
     RawQuery(query): RawQuery,
-    permits: Arc<Semaphore>,
+    Extension(permits): Extension<Arc<Semaphore>>,
 ) -> Result<Response, ApiError> {
     let range = match query_param(query.as_deref(), "range") {
         None => SeriesRange::default(),
