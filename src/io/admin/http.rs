@@ -22,23 +22,23 @@ const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 /// How long in-flight responses may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves admin requests on `listener` until `stop` receives a value or its sender is dropped.
+/// Serves admin requests on `listener` until `stop` completes.
 pub async fn serve(
     listener: TcpListener,
     backend: SharedBackend,
-    stop: oneshot::Receiver<()>,
+    stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    serve_until_stopped(LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME), backend, stop)
-        .await
+    let listener = LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME);
+    serve_until_stopped(listener, backend, stop).await
 }
 
 /// Serves the admin API until `stop` resolves, then lets open connections finish until the drain deadline.
 async fn serve_until_stopped(
     limited_listener: LimitedListener,
     backend: SharedBackend,
-    stop: oneshot::Receiver<()>,
+    stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let (stop, drain_deadline) = with_drain_deadline(async { _ = stop.await });
+    let (stop, drain_deadline) = with_drain_deadline(stop);
     let service = build_router(backend).into_make_service_with_connect_info::<AdminPeer>();
     let served = axum::serve(limited_listener, service).with_graceful_shutdown(stop);
     tokio::select! {
@@ -253,7 +253,9 @@ mod tests {
         TestListener {
             address,
             stop,
-            task: tokio::spawn(serve_until_stopped(limited_listener, test_backend(), stopped)),
+            task: tokio::spawn(serve_until_stopped(limited_listener, test_backend(), async {
+                _ = stopped.await
+            })),
         }
     }
 
@@ -405,7 +407,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (_stop, stopped) = oneshot::channel();
         let limited_listener = LimitedListener::new(listener, MAX_CONNECTIONS, Duration::from_millis(500));
-        tokio::spawn(serve_until_stopped(limited_listener, backend.clone(), stopped));
+        tokio::spawn(serve_until_stopped(limited_listener, backend.clone(), async { _ = stopped.await }));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"GET /events HTTP/1.1\r\nHost: admin\r\nLast-Event-ID: 5\r\n\r\n").await.unwrap();
         let mut received = String::new();

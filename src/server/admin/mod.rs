@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::context::ServerContext;
@@ -61,13 +61,9 @@ pub(crate) fn start_admin_listener(
     let address = listener.local_addr().map_err(start_error)?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) });
     let listener = listener.map_err(start_error)?;
-    let (stop, stopped) = oneshot::channel();
     let mut shutdown = shutdown.clone();
     let backend = backend.clone();
-    runtime.spawn(async move {
-        let _ = shutdown.wait_for(|shutdown| *shutdown).await;
-        let _ = stop.send(());
-    });
+    let stopped = async move { _ = shutdown.wait_for(|shutdown| *shutdown).await };
     let task = runtime.spawn(async move {
         if let Err(error) = http::serve(listener, backend, stopped).await {
             tracing::error!("the admin listener failed: {error}");
