@@ -79,20 +79,15 @@ fn validate_response(response: &ParsedResponse<'_>, check: &DnsCheck) -> Result<
     }
     let records = response.records.len();
     let expected = usize::from(check.min_answers);
-    match records >= expected {
-        true => Ok(()),
-        false if response.truncated => Err(ProbeError::at_layer(
-            LAYER,
-            format!(
-                "truncated response has too few records (expected at least {expected}, got {records}); \
-                 set `tcp = true`"
-            ),
-        )),
-        false => Err(ProbeError::at_layer(
-            LAYER,
-            format!("too few records (expected at least {expected}, got {records})"),
-        )),
+    if records >= expected {
+        return Ok(());
     }
+
+    let mut message = format!("too few records (expected at least {expected}, got {records})");
+    if response.truncated {
+        message = format!("truncated response has {message}; set `tcp = true`");
+    }
+    Err(ProbeError::at_layer(LAYER, message))
 }
 
 #[cfg(test)]

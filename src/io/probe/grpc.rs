@@ -90,21 +90,15 @@ pub(super) async fn probe_grpc(
     })?;
     validate_grpc_status(status, &trailers, check)?;
 
-    match parse_serving_status(&collected.to_bytes()) {
-        Some(1) => Ok(()),
-        Some(0) => Err(ProbeError::at_layer(LAYER, format!("{} reported UNKNOWN", describe_service(check)))),
-        Some(2) => {
-            Err(ProbeError::at_layer(LAYER, format!("{} reported NOT_SERVING", describe_service(check))))
-        }
-        Some(3) => {
-            Err(ProbeError::at_layer(LAYER, format!("{} reported SERVICE_UNKNOWN", describe_service(check))))
-        }
-        Some(other) => Err(ProbeError::at_layer(
-            LAYER,
-            format!("{} reported unrecognized status {other}", describe_service(check)),
-        )),
-        None => Err(ProbeError::at_layer(LAYER, "response is not a valid HealthCheckResponse")),
-    }
+    let reported = match parse_serving_status(&collected.to_bytes()) {
+        Some(1) => return Ok(()),
+        Some(0) => "UNKNOWN".to_owned(),
+        Some(2) => "NOT_SERVING".to_owned(),
+        Some(3) => "SERVICE_UNKNOWN".to_owned(),
+        Some(other) => format!("unrecognized status {other}"),
+        None => return Err(ProbeError::at_layer(LAYER, "response is not a valid HealthCheckResponse")),
+    };
+    Err(ProbeError::at_layer(LAYER, format!("{} reported {reported}", describe_service(check))))
 }
 
 /// Returns a phrase for error messages: "the server" if the check names no service.
