@@ -18,10 +18,10 @@ use steerdns_core::health::stream::StreamMonitor;
 #[derive(Debug, Default)]
 pub struct SharedCheckState {
     tls: Option<tls::TlsConfigResult>,
-    icmp_sockets: IcmpSockets,
-    exec_state: exec::ExecState,
-    resolver: TargetResolver,
-    closer: GracefulCloser,
+    pub(super) icmp_sockets: IcmpSockets,
+    pub(super) exec_state: exec::ExecState,
+    pub(super) resolver: TargetResolver,
+    pub(super) closer: GracefulCloser,
     wrapping_key: OnceLock<WrappingKey>,
     stream_monitor: Mutex<StreamMonitor>,
 }
@@ -72,21 +72,5 @@ impl SharedCheckState {
     /// Lock this before any state of a target.
     pub(super) fn lock_stream_monitor(&self) -> MutexGuard<'_, StreamMonitor> {
         lock_ignore_poison(&self.stream_monitor)
-    }
-
-    pub(super) fn closer(&self) -> &GracefulCloser {
-        &self.closer
-    }
-
-    pub(super) fn resolver(&self) -> &TargetResolver {
-        &self.resolver
-    }
-
-    pub(super) fn icmp_sockets(&self) -> &IcmpSockets {
-        &self.icmp_sockets
-    }
-
-    pub(super) fn exec_state(&self) -> &exec::ExecState {
-        &self.exec_state
     }
 }

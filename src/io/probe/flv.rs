@@ -51,7 +51,7 @@ pub(super) async fn probe_flv(
         status,
         body: response.into_body(),
         _connection: connection,
-        counter: FlvTagCounter::new(),
+        counter: FlvTagCounter::default(),
         min_tags: check.min_tags,
     };
 

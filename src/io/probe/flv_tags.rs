@@ -6,7 +6,7 @@ use super::media_frames::{FrameDetector, PREFIX_LEN};
 const MAX_HEADER_BYTES: u32 = 64 * 1024;
 
 /// An incremental FLV parser that counts media tags.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FlvTagCounter {
     state: FlvParseState,
     /// The received part of an incomplete header.
@@ -16,9 +16,10 @@ pub(super) struct FlvTagCounter {
     bytes_received: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum FlvParseState {
     /// The file header: `FLV`, version, flags, header length.
+    #[default]
     FileHeader,
     /// The number of bytes left to skip.
     Skip(u32),
@@ -29,16 +30,6 @@ enum FlvParseState {
 }
 
 impl FlvTagCounter {
-    pub(super) fn new() -> FlvTagCounter {
-        FlvTagCounter {
-            state: FlvParseState::FileHeader,
-            partial_header: Vec::new(),
-            frames: FrameDetector::default(),
-            media_count: 0,
-            bytes_received: 0,
-        }
-    }
-
     /// Returns the number of complete audio and video tags. Decoder configurations do not count, because
     /// servers cache them and send them for streams without a publisher.
     pub(super) fn media_count(&self) -> u32 {
@@ -57,7 +48,7 @@ impl FlvTagCounter {
             match &mut self.state {
                 FlvParseState::FileHeader => {
                     let Some(header) = self.take_header::<9>(&mut bytes) else {
-                        return self.validate_partial_signature();
+                        return self.validate_signature(&self.partial_header);
                     };
                     self.validate_signature(&header)?;
                     let length = u32::from_be_bytes([header[5], header[6], header[7], header[8]]);
@@ -115,10 +106,6 @@ impl FlvTagCounter {
         Some(header)
     }
 
-    fn validate_partial_signature(&self) -> Result<(), &'static str> {
-        self.validate_signature(&self.partial_header)
-    }
-
     /// Checks that `prefix` matches the `FLV` signature, as far as it goes.
     fn validate_signature(&self, prefix: &[u8]) -> Result<(), &'static str> {
         let matches_signature = prefix.iter().zip(b"FLV").all(|(actual, expected)| actual == expected);
@@ -141,7 +128,7 @@ mod tests {
     }
 
     fn count_media_tags(bytes: &[u8], piece_len: usize) -> Result<u32, &'static str> {
-        let mut counter = FlvTagCounter::new();
+        let mut counter = FlvTagCounter::default();
         for piece in bytes.chunks(piece_len) {
             counter.push(piece)?;
         }
@@ -195,7 +182,7 @@ mod tests {
         fn arbitrary_streams_parse_consistently(bytes in prop::collection::vec(any::<u8>(), 0..600), piece in 1usize..50) {
             let stream = [&HEADER[..], &bytes].concat();
             prop_assert_eq!(count_media_tags(&stream, piece), count_media_tags(&stream, stream.len()));
-            let mut tags = FlvTagCounter::new();
+            let mut tags = FlvTagCounter::default();
             let _ = tags.push(&bytes);
             prop_assert!(tags.partial_header.len() <= 11);
         }

@@ -167,8 +167,7 @@ async fn run_until_result(
     let result = match &spec.named_host {
         None => dispatch_probe(&probe, &mut details).await,
         Some(hostname) => {
-            let lookup =
-                check_state.resolver().resolve(hostname, target_state, &probe.deadline, &mut details);
+            let lookup = check_state.resolver.resolve(hostname, target_state, &probe.deadline, &mut details);
             match Box::pin(lookup).await {
                 Ok(addresses) => {
                     address_count = Some(addresses.len());
@@ -233,7 +232,7 @@ fn start_protocol<'p>(
     match &spec.check.kind {
         CheckKind::Tcp => Box::pin(async move {
             let stream = probe.connect().await?;
-            check_state.closer().close(stream);
+            check_state.closer.close(stream);
             Ok(())
         }),
         CheckKind::Http(http) | CheckKind::Https(http, _) => Box::pin(http::probe_http(probe, http, details)),
@@ -256,12 +255,12 @@ fn start_protocol<'p>(
         CheckKind::Icmp(icmp) => Box::pin(icmp::probe_icmp(
             spec.probe_addr,
             icmp,
-            check_state.icmp_sockets(),
+            &check_state.icmp_sockets,
             target_state,
             deadline,
         )),
         CheckKind::Exec(exec) => {
-            Box::pin(exec::probe_exec(spec, exec, check_state.exec_state(), target_state, details, deadline))
+            Box::pin(exec::probe_exec(spec, exec, &check_state.exec_state, target_state, details, deadline))
         }
         CheckKind::Agent => Box::pin(async move {
             let stream = probe.connect().await?;
