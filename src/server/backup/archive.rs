@@ -44,27 +44,9 @@ pub(super) struct BackupManifest {
     pub(super) made_unix_ms: u64,
     /// The git commit of the configuration, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) commit: Option<ManifestCommit>,
+    pub(super) commit: Option<GitCommit>,
     /// The saved files, in archive order.
     pub(super) files: Vec<ManifestEntry>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ManifestCommit {
-    id: String,
-    modified: bool,
-}
-
-impl From<&GitCommit> for ManifestCommit {
-    fn from(commit: &GitCommit) -> ManifestCommit {
-        ManifestCommit { id: commit.id.to_string(), modified: commit.is_modified }
-    }
-}
-
-impl From<ManifestCommit> for GitCommit {
-    fn from(ManifestCommit { id, modified }: ManifestCommit) -> GitCommit {
-        GitCommit { id: id.into(), is_modified: modified }
-    }
 }
 
 /// The manifest's description of one file.

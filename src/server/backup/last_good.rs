@@ -278,8 +278,7 @@ impl LastGoodConfig {
         let tree_commit = loaded.server.working_copy.as_ref().and_then(|tree| tree.file_name());
         let tree_commit =
             tree_commit.map(|id| GitCommit { id: id.to_string_lossy().into(), is_modified: false });
-        let archived_commit = || self.archive.manifest.commit.clone().map(Into::into);
-        loaded.plan.settings.commit = tree_commit.or_else(archived_commit);
+        loaded.plan.settings.commit = tree_commit.or_else(|| self.archive.manifest.commit.clone());
         Ok(loaded)
     }
 

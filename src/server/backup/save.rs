@@ -181,7 +181,7 @@ pub(super) fn write_backup(
 ) -> io::Result<()> {
     let now_ms = duration_to_millis(unix_now());
     let mut manifest = BackupManifest::new(VERSION, collector.dirs.config.to_string_lossy().into(), now_ms);
-    manifest.commit = commit.map(Into::into);
+    manifest.commit = commit.cloned();
     let files: Vec<_> =
         collector.files.into_iter().map(|(entry_path, (owner, bytes))| (entry_path, owner, bytes)).collect();
     let Some(output) = output else {

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::access::AdminAccess;
 use super::dynamic::DynamicZoneConfig;
 use super::zones::SecondariesConfig;
@@ -118,13 +120,14 @@ pub struct AuthoritySettings {
     pub resolvers: Arc<[SocketAddr]>,
 }
 
-/// The git commit that the configuration comes from.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+/// The git commit that the configuration comes from. Backup manifests store it in this form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[display("{id}{}", if *is_modified { " modified" } else { "" })]
 pub struct GitCommit {
     /// The commit ID, in hexadecimal.
     pub id: Arc<str>,
     /// Whether the configuration has uncommitted changes.
+    #[serde(rename = "modified")]
     pub is_modified: bool,
 }
 
