@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::dns::wire::digest::stable_digest;
 use crate::dns::wire::name::Name;
 use crate::topology::discovery::{DiscoverySource, NodeDiscovery};
@@ -238,8 +240,9 @@ pub struct StaticOverride {
     pub reason: String,
 }
 
-/// The state that an override forces on a node, regardless of probe results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+/// The state that an override forces on a node, regardless of probe results. State files store the variant names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum OverrideKind {
     /// Gets no new clients but is still probed. A drained node that is up is still served if no other node in

@@ -32,7 +32,7 @@ struct OverrideRow {
     /// See [`Coverage::names`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     current_targets: Option<Vec<String>>,
-    verdict: StoredOverrideKind,
+    verdict: OverrideKind,
     why: String,
     who: String,
     since_unix_ms: u64,
@@ -52,14 +52,6 @@ struct OverrideRow {
     /// In a fleet, the logical clock and the name of the nameserver on which the override was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fleet: Option<(u64, Arc<str>)>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum StoredOverrideKind {
-    Drain,
-    Down,
-    Up,
 }
 
 /// Returns a converter between monotonic instants and Unix time, given that `now` and `instant` are the same
@@ -83,11 +75,7 @@ pub fn write_overrides(
             addresses: entry.addresses.clone(),
             covered_addresses: entry.coverage.addresses.clone(),
             current_targets: entry.coverage.format_names(),
-            verdict: match entry.kind {
-                OverrideKind::Drain => StoredOverrideKind::Drain,
-                OverrideKind::Down => StoredOverrideKind::Down,
-                OverrideKind::Up => StoredOverrideKind::Up,
-            },
+            verdict: entry.kind,
             why: entry.reason.to_string(),
             who: entry.operator.to_string(),
             since_unix_ms: to_unix_ms(entry.since),
@@ -147,11 +135,7 @@ fn parse_override(row: Value, now: SystemTime, instant: Instant) -> Result<Overr
         target: NodeSelector::parse(&row.target)?,
         addresses: row.addresses,
         coverage: Coverage::parse(row.covered_addresses, row.current_targets.as_deref()),
-        kind: match row.verdict {
-            StoredOverrideKind::Drain => OverrideKind::Drain,
-            StoredOverrideKind::Down => OverrideKind::Down,
-            StoredOverrideKind::Up => OverrideKind::Up,
-        },
+        kind: row.verdict,
         reason: row.why.into(),
         operator: row.who.into(),
         since: instant.checked_sub(time_since(row.since_unix_ms, now).min(MAX_AGE)).unwrap_or(instant),
