@@ -27,7 +27,7 @@ use steerdns_core::observability::alert::condition::sanitize_line;
 use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, SecretString, WebhookEndpoint};
 
 /// Maximum size of the response status line and headers.
-pub(super) const MAX_HEAD_BYTES: usize = 64 * 1024;
+const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Overall timeout for one POST.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for the response body, unless the body is needed to confirm delivery.
@@ -137,7 +137,7 @@ fn parse_retry_after(headers: &HeaderMap, now: Duration) -> Option<Duration> {
 /// Sends one HTTP/1.1 request. On success, `response` holds the status and as much of the body as arrived
 /// within `body_timeout`.
 async fn send_request(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
     body_timeout: Duration,
     response: &mut Option<WebhookResponse>,
@@ -155,7 +155,7 @@ async fn send_request(
 /// Sends one HTTP/1.1 request on `stream`, and returns the result of `read_response`, which is called as soon
 /// as the response headers have arrived.
 pub(crate) async fn exchange<Reading: Future>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
     read_response: impl FnOnce(Response<Incoming>) -> Reading,
 ) -> Result<Reading::Output, DeliveryError> {
@@ -167,9 +167,9 @@ pub(crate) async fn exchange<Reading: Future>(
         let response = sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?;
         Ok(read_response(response).await)
     };
-    // Drive the connection concurrently. Only the result of the exchange matters.
+    // Drive the connection concurrently, until it closes or becomes a tunnel. Only the result of the exchange matters.
     let driver = async {
-        let _ = connection.await;
+        let _ = connection.with_upgrades().await;
         std::future::pending::<Infallible>().await
     };
     tokio::select! {

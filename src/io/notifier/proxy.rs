@@ -1,20 +1,18 @@
 //! Reaches a receiver through an HTTP proxy. The proxy resolves the receiver's hostname.
 
-use std::convert::Infallible;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::client::conn::http1;
+use hyper::body::Incoming;
 use hyper::header::{HOST, PROXY_AUTHORIZATION};
 use hyper::http::request::Builder;
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use super::DeliveryError;
-use super::http::{MAX_HEAD_BYTES, connect_tcp, convert_hyper_error, format_host};
+use super::http::{connect_tcp, convert_hyper_error, exchange, format_host};
 use steerdns_core::observability::alert::delivery::receiver::{HttpProxy, WebhookEndpoint};
 
 /// Connects to an HTTP `proxy` for a request to `endpoint`. If the endpoint uses TLS, the connection is a
@@ -58,13 +56,8 @@ async fn open_tunnel(
     let request = authorize(Request::connect(target.as_str()).header(HOST, target.as_str()), proxy)
         .body(Full::new(Bytes::new()))
         .map_err(|error| DeliveryError::Transient(format!("cannot build the request: {error}")))?;
-    let mut builder = http1::Builder::new();
-    builder.allow_obsolete_multiline_headers_in_responses(true);
-    let handshake = builder.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| convert_hyper_error(&error))?;
 
-    let tunnel = async {
-        let response = sender.send_request(request).await.map_err(|error| convert_hyper_error(&error))?;
+    let accept_tunnel = move |response: Response<Incoming>| async move {
         let status = response.status();
         if !status.is_success() {
             let hint = match status {
@@ -80,16 +73,7 @@ async fn open_tunnel(
         hyper::upgrade::on(response).await.map_err(|error| convert_hyper_error(&error))
     };
 
-    // Drive the connection concurrently, until it is handed over to the tunnel.
-    let driver = async {
-        let _ = connection.with_upgrades().await;
-        std::future::pending::<Infallible>().await
-    };
-    let upgraded = tokio::select! {
-        biased;
-        result = tunnel => result?,
-        never = driver => match never {},
-    };
+    let upgraded = exchange(stream, request, accept_tunnel).await??;
 
     // A TLS server sends nothing before the client has, so nothing may be buffered.
     let parts = upgraded.downcast::<TokioIo<TcpStream>>().ok().filter(|parts| parts.read_buf.is_empty());
