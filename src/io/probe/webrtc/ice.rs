@@ -7,19 +7,15 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 
 use super::sdp::IceCredentials;
+use super::stun::{BINDING_ERROR, BINDING_REQUEST, BINDING_SUCCESS, ERROR_CODE, MAGIC_COOKIE};
 use crate::probe::deadline::ProbeDeadline;
 use crate::probe::error::ProbeError;
 use crate::probe::udp;
 
 const LAYER: &str = "ice";
 
-const BINDING_REQUEST: u16 = 0x0001;
-const BINDING_SUCCESS: u16 = 0x0101;
-const BINDING_ERROR: u16 = 0x0111;
-const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xA4, 0x42];
 const USERNAME: u16 = 0x0006;
 const MESSAGE_INTEGRITY: u16 = 0x0008;
-const ERROR_CODE: u16 = 0x0009;
 const PRIORITY: u16 = 0x0024;
 const FINGERPRINT: u16 = 0x8028;
 const ICE_CONTROLLING: u16 = 0x802A;
