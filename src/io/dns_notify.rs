@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
+use steerdns_core::base::ip::unspecified_address;
+
 /// The timeout of each NOTIFY attempt: about a minute and a half in total.
 pub const NOTIFY_TIMEOUTS: &[Duration] = &[
     Duration::from_secs(3),
@@ -31,14 +33,13 @@ pub async fn send_until_answered<T>(
     timeouts: &[Duration],
     parse_response: impl Fn(&[u8]) -> Option<T>,
 ) -> io::Result<Option<T>> {
-    let wildcard: IpAddr = if to.is_ipv4() { [0; 4].into() } else { [0u16; 8].into() };
     let socket = match source {
         Some(source) => UdpSocket::bind((source, 0)).await,
         None => Err(io::ErrorKind::AddrNotAvailable.into()),
     };
     let socket = match socket {
         Ok(socket) => socket,
-        Err(_) => UdpSocket::bind((wildcard, 0)).await?,
+        Err(_) => UdpSocket::bind((unspecified_address(to.ip()), 0)).await?,
     };
     socket.connect(to).await?;
 

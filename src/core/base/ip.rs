@@ -1,6 +1,11 @@
 //! Classifies IP addresses.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Returns the unspecified address of the family of `ip`.
+pub fn unspecified_address(ip: IpAddr) -> IpAddr {
+    if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
 
 /// Returns whether an address is public: not private, loopback, link-local or multicast. Documentation
 /// addresses count as public.

@@ -5,7 +5,7 @@
 pub mod cert_expiry;
 pub(crate) mod hash;
 pub mod io_error;
-pub(crate) mod ip;
+pub mod ip;
 pub mod lock;
 pub mod markdown;
 pub mod metrics;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hickory_resolver::net::{DnsError, NetError};
@@ -17,6 +17,7 @@ use super::ordered_resolver::OrderedResolver;
 use super::resolve::build_resolver;
 use super::tcp::has_route;
 use steerdns_core::base::io_error::describe_error;
+use steerdns_core::base::ip::unspecified_address;
 use steerdns_core::dns::delegation::{
     AnswerValue, DelegationSurvey, KeyRdatas, NameserverResponses, NameserverSet, ParentReferral, ServedKeys,
     SurveyFailure, SurveyQuery, SurveyedAnswer, expected_nameserver_answers,
@@ -241,9 +242,7 @@ async fn exchange(
     let id = super::random_bytes::<2>().map_err(|_| io::Error::other("cannot generate a query ID"))?;
     let request = query.encode_with_id(id).to_vec();
     if matches!(transport, DnsCheckTransport::Udp) {
-        let unspecified: IpAddr =
-            if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((unspecified, 0)).await?;
+        let socket = UdpSocket::bind((unspecified_address(server.ip()), 0)).await?;
         socket.connect(server).await?;
         socket.send(&request).await?;
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];

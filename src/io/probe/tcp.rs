@@ -9,6 +9,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
+use steerdns_core::base::ip::unspecified_address;
 use steerdns_core::health::check::ProxyProtocol;
 
 const LAYER: &str = "connect";
@@ -113,11 +114,7 @@ fn documentation_address(ip: IpAddr) -> IpAddr {
 /// Returns whether the local routing table has a route to `address`. This connects a UDP socket, which sends
 /// nothing.
 pub(super) fn has_route(address: IpAddr) -> bool {
-    let unspecified: IpAddr = match address {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    UdpSocket::bind((unspecified, 0)).and_then(|socket| socket.connect((address, 9))).is_ok()
+    UdpSocket::bind((unspecified_address(address), 0)).and_then(|socket| socket.connect((address, 9))).is_ok()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use tokio::net::UdpSocket;
@@ -10,6 +10,7 @@ use tokio::net::UdpSocket;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::tcp;
+use steerdns_core::base::ip::unspecified_address;
 use steerdns_core::base::lock::lock_ignore_poison;
 
 /// Receive buffer size. Longer datagrams are truncated, but no expected response needs more.
@@ -68,11 +69,7 @@ pub(super) async fn connect(peer: SocketAddr) -> Result<UdpProbeSocket, ProbeErr
 
 /// With `source_port` 0, the kernel chooses the port.
 async fn connect_from(source_port: u16, peer: SocketAddr) -> Result<UdpProbeSocket, ProbeError> {
-    let unspecified: IpAddr = match peer {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((unspecified, source_port)).await;
+    let socket = UdpSocket::bind((unspecified_address(peer.ip()), source_port)).await;
     let socket =
         socket.map_err(|error| ProbeError::Local(format!("cannot create a UDP socket: {error}").into()))?;
     socket.connect(peer).await.map_err(|error| tcp::classify_socket_error(&error, peer))?;
