@@ -175,15 +175,10 @@ impl UpdateService {
             );
             if !unconfirmed.is_empty() {
                 let unconfirmed = format_list(&unconfirmed, "and");
-                let message = format!(
+                tracing::error!(
                     "{unconfirmed} did not confirm receipt of the {}",
                     audit::describe_action(action)
                 );
-                if action == "challenge" {
-                    tracing::error!("{message}");
-                } else {
-                    tracing::error!("{message}");
-                }
                 result = Err(REPLICATION_FAILED.into());
             }
         }

@@ -94,7 +94,7 @@ impl UpdateAuditor {
         if changed.len() > MAX_LISTED_RRSETS {
             message += &format!("; and {} more", changed.len() - MAX_LISTED_RRSETS);
         }
-        log_change(action, true, actor, &format!("{action}: {message}"));
+        log_change(true, actor, &format!("{action}: {message}"));
         if action != "update" || self.consume_audit_quota(actor) {
             self.audit_log.record(action, actor.clone(), request.clone(), Ok(message)).await;
         }
@@ -143,7 +143,7 @@ impl UpdateAuditor {
             ),
         };
         let outcome = if rejection.response.rcode == rcode::SERVFAIL { "failed" } else { "rejected" };
-        log_change(action, false, &actor, &format!("{} {outcome}: {message}", describe_action(action)));
+        log_change(false, &actor, &format!("{} {outcome}: {message}", describe_action(action)));
         self.audit_log.record(action, actor, request, Err(message)).await;
     }
 }
@@ -225,17 +225,8 @@ pub(crate) fn describe_action(action: &str) -> &'static str {
 }
 
 /// Logs a change, or its rejection if `done` is false. The action `challenge` has its own log target.
-fn log_change(
-    action: &str,
-    done: bool,
-    AuditActor { name: who, origin: from, .. }: &AuditActor,
-    message: &str,
-) {
-    if action == "challenge" {
-        tracing::info!(done, who, from, "{message}");
-    } else {
-        tracing::info!(done, who, from, "{message}");
-    }
+fn log_change(done: bool, AuditActor { name: who, origin: from, .. }: &AuditActor, message: &str) {
+    tracing::info!(done, who, from, "{message}");
 }
 
 #[cfg(test)]
