@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
-use tokio::time::MissedTickBehavior;
 
 use crate::context::ServerContext;
+use crate::process::threads::delaying_interval;
 use crate::stats::ServerStats;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_io::clock::unix_now;
@@ -35,8 +35,7 @@ pub(crate) async fn record_series(context: ServerContext) {
         is_failing: AtomicBool::new(false),
     });
 
-    let mut tick = tokio::time::interval(SAMPLE_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(SAMPLE_INTERVAL);
     let mut saved_at = Instant::now();
     let mut saving: Option<JoinHandle<Option<()>>> = None;
     loop {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
+use crate::process::threads::delaying_interval;
 use crate::stats::ServerStats;
 use steerdns_core::authority::impact::client_locations::{AreaPopulation, ClientLocations};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
@@ -113,8 +114,7 @@ impl WorldMapBuilder {
 
     /// Frees the cached locations whenever no map has been requested for `LOCATION_CACHE_TTL`. Never returns.
     pub(crate) async fn evict_idle_cache(self: Arc<WorldMapBuilder>) {
-        let mut tick = tokio::time::interval(LOCATION_CACHE_TTL / 10);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut tick = delaying_interval(LOCATION_CACHE_TTL / 10);
         loop {
             tick.tick().await;
             let mut cache = match self.cache.try_lock() {

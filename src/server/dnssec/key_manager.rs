@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::parent_ds::ParentDsTracker;
 use crate::context::ServerContext;
 use crate::fleet::FleetHandle;
+use crate::process::threads::delaying_interval;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::Plan;
@@ -390,8 +391,7 @@ fn report_overdue_keys<'p>(
 /// Also queries the parent zones for DS records when that is due.
 pub(crate) async fn run_key_maintenance(manager: KeyManager, context: ServerContext, fleet: FleetHandle) {
     let ServerContext { snapshot_cell, stats, requests, .. } = context;
-    let mut tick = tokio::time::interval(KEY_CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(KEY_CHECK_INTERVAL);
     let mut last_queried = HashMap::new();
     let mut keyless_since = HashMap::new();
 

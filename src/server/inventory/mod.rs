@@ -14,10 +14,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::MissedTickBehavior;
 
 use crate::context::ServerContext;
-use crate::process::threads::restart_on_panic;
+use crate::process::threads::{delaying_interval, restart_on_panic};
 use crate::stats::inventories::InventoryFetchOutcome;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
@@ -94,8 +93,7 @@ async fn follow_configuration(context: ServerContext) {
     let mut refresh = RefreshTasks::default();
     // A strong reference would keep a replaced plan in memory, and free it on this thread.
     let mut reconciled: Weak<Plan> = Weak::new();
-    let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(RECONCILE_INTERVAL);
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -119,8 +117,7 @@ async fn follow_configuration(context: ServerContext) {
 /// Fetches immediately and then at the configured interval. Applies each valid list, and logs when a problem
 /// starts, changes or ends.
 async fn refresh_periodically(context: ServerContext, cluster: Arc<str>, settings: RefreshSettings) {
-    let mut tick = tokio::time::interval(settings.discovery.interval);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(settings.discovery.interval);
     loop {
         tick.tick().await;
         let Some(outcome) = refresh_once(&context, &cluster, &settings).await else { continue };

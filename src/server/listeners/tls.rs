@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::time::interval;
-
 use super::query_log::QueryTapSet;
 use super::start_gate::StartGate;
 use super::{format_bind_error, log_thread_error};
 use crate::error::StartError;
-use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, tls_thread_count};
+use crate::process::threads::{
+    delaying_interval, lower_thread_priority, spawn_dedicated_task, tls_thread_count,
+};
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
@@ -239,8 +239,7 @@ fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
 
 /// Periodically reloads the certificate files until `stop` is set. A repeated error is logged only once.
 async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
-    let mut tick = interval(STOP_POLL_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(STOP_POLL_INTERVAL);
     let mut last_error = String::new();
 
     loop {

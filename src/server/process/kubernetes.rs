@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::process::threads::delaying_interval;
 use steerdns_core::authority::snapshot::{Snapshot, SnapshotCell};
 use steerdns_io::state;
 
@@ -26,8 +27,7 @@ pub(crate) fn restore_key_permissions(state_dir: &Path) {
 /// Warns whenever this pod, which is not in a fleet, starts to use a feature that needs shared state. Runs
 /// until the task is dropped.
 pub(crate) async fn warn_about_unshared_state(snapshot_cell: Arc<SnapshotCell>) {
-    let mut tick = tokio::time::interval(CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(CHECK_INTERVAL);
     let mut reported = Vec::new();
     loop {
         tick.tick().await;

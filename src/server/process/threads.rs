@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::error::StartError;
 use steerdns_config::server::ServerConfig;
@@ -64,6 +65,13 @@ pub(crate) fn spawn_dedicated_task(
     let runtime =
         runtime.map_err(|error| StartError(format!("cannot start the `{name}` runtime: {error}")))?;
     Ok(spawn_named(name, move || runtime.block_on(task)))
+}
+
+/// Creates an interval that does not catch up on missed ticks.
+pub(crate) fn delaying_interval(period: Duration) -> Interval {
+    let mut interval = tokio::time::interval(period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
 }
 
 /// Runs the task called `name` until shutdown. If it panics, starts a new one, which restores its state from

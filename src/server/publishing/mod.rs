@@ -21,7 +21,7 @@ use crate::error::ReplySender;
 use crate::history::recorder::RecorderHandle;
 use crate::inventory::report::persist_memberships;
 use crate::overrides::{self, OverrideEffect, failback};
-use crate::process::threads::spawn_named;
+use crate::process::threads::{delaying_interval, spawn_named};
 use crate::removal_guard::OperatorConfirmation;
 use crate::requests::{PublisherReceiver, PublisherRequest};
 use crate::traffic::drill::DrillRunner;
@@ -89,10 +89,8 @@ impl PublishingTask {
     /// expired while the server was stopped.
     pub(crate) async fn run(mut self, changes: StateChanges) {
         let reaper = spawn_snapshot_reaper();
-        let mut answer_count = tokio::time::interval(ANSWER_COUNT_INTERVAL);
-        answer_count.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut tick = tokio::time::interval(TICK_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut answer_count = delaying_interval(ANSWER_COUNT_INTERVAL);
+        let mut tick = delaying_interval(TICK_INTERVAL);
 
         let mut saver = VerdictsSaver::default();
         let mut saved_at = Instant::now();

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use crate::context::{ServerContext, SharedQuality, lock_quality};
 use crate::fleet::FleetHandle;
+use crate::process::threads::delaying_interval;
 use crate::state_writer::StateWriter;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
@@ -53,8 +54,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
     let ServerContext {
         snapshot_cell, quality, stats, requests, state_dir, state_writer, mut shutdown, ..
     } = context;
-    let mut tick = tokio::time::interval(STEP_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(STEP_INTERVAL);
 
     let stored_loads = demand::read_demand(&state_dir, SystemTime::now()).unwrap_or_else(|error| {
         tracing::warn!("{error}");

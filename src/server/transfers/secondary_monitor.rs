@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::zone_export::{send_notify, sources_for_destination, unix_secs};
 use crate::context::ServerContext;
+use crate::process::threads::delaying_interval;
 use crate::stats::ServerStats;
 use steerdns_core::authority::export::notify::{SecondaryRequest, SoaQueryResult};
 use steerdns_core::authority::plan::zones::NotifyTarget;
@@ -32,8 +33,7 @@ pub(crate) async fn monitor_secondaries(context: ServerContext, sources: Vec<IpA
     let mut saved = read_secondaries(&state_dir).unwrap_or_default();
     stats.state.secondaries().restore_own_secondaries(saved.clone());
 
-    let mut tick = tokio::time::interval(CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = delaying_interval(CHECK_INTERVAL);
     let mut last_poll = Instant::now();
     let mut poll_task = None::<JoinHandle<()>>;
     let sources: Arc<[IpAddr]> = sources.into();
