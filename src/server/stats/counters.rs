@@ -28,7 +28,7 @@ use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 use steerdns_io::dnstap;
 use steerdns_net::stream::ConnectionCounters;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ServerMetrics {
     /// The counters of the query threads, which update them without taking this lock.
     pub(super) query_counters: Mutex<Vec<Arc<QueryCounters>>>,
@@ -57,38 +57,16 @@ pub struct ServerMetrics {
 }
 
 /// Reload counters and the result of the last reload.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReloadStats {
     /// Accepted, rejected.
     pub(super) counts: [Counter; 2],
     pub(super) is_rejected: AtomicBool,
-    pub(super) loaded_at: Mutex<Instant>,
+    /// `None` until a reload is accepted.
+    pub(super) reloaded_at: Mutex<Option<Instant>>,
 }
 
 impl ServerMetrics {
-    pub(super) fn new(now: Instant) -> ServerMetrics {
-        ServerMetrics {
-            query_counters: Mutex::default(),
-            sockets: Mutex::default(),
-            udp: Arc::default(),
-            tcp_counters: Mutex::default(),
-            answer_labels: Mutex::default(),
-            health: HealthStats::default(),
-            reloads: ReloadStats {
-                counts: Default::default(),
-                is_rejected: AtomicBool::new(false),
-                loaded_at: Mutex::new(now),
-            },
-            fetches: Default::default(),
-            evictions: EvictionStats::default(),
-            series: Mutex::default(),
-            dnstap: Arc::default(),
-            query_log: Default::default(),
-            updates: UpdateStats::default(),
-            auth_failures: Arc::default(),
-        }
-    }
-
     /// Returns the steered answers of each counter, summed over all threads.
     pub(crate) fn steered_counts(&self) -> HashMap<AnswerCounterId, u64> {
         let mut counts = HashMap::new();
@@ -198,7 +176,7 @@ impl ServerMetrics {
         self.reloads.counts[usize::from(!is_accepted)].increment();
         self.reloads.is_rejected.store(!is_accepted, Ordering::Relaxed);
         if is_accepted {
-            *lock_ignore_poison(&self.reloads.loaded_at) = now;
+            *lock_ignore_poison(&self.reloads.reloaded_at) = Some(now);
         }
     }
 

@@ -126,7 +126,7 @@ impl ServerStats {
     }
 
     fn write_reload_metrics(&self, text: &mut Exposition) {
-        let ReloadStats { counts, is_rejected: rejected, loaded_at: loaded } = &self.metrics.reloads;
+        let ReloadStats { counts, is_rejected: rejected, .. } = &self.metrics.reloads;
         let help =
             "Total number of configuration reloads, by `outcome`: `taken` (applied) or `refused` (rejected).";
         let mut reloads = text.family("steerdns_reloads_total", MetricKind::Counter, help);
@@ -142,7 +142,7 @@ impl ServerStats {
         let is_pending = u64::from(!self.state.listeners.pending_restart().is_empty());
         text.family("steerdns_restart_required", MetricKind::Gauge, help).add_sample(&[], is_pending);
         let help = "Time when the active configuration was loaded, in seconds since the Unix epoch.";
-        let loaded = self.to_unix_time(*lock_ignore_poison(loaded)).as_secs_f64();
+        let loaded = self.to_unix_time(self.loaded_at()).as_secs_f64();
         text.family("steerdns_loaded_timestamp_seconds", MetricKind::Gauge, help).add_sample(&[], loaded);
     }
 

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 pub use self::counters::ServerMetrics;
 use self::shared_state::SharedState;
 use steerdns_core::authority::snapshot::Snapshot;
+use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_io::admin::events::EventLog;
 
@@ -41,7 +42,7 @@ impl ServerStats {
             started: now,
             started_unix: Duration::ZERO,
             events: Arc::default(),
-            metrics: ServerMetrics::new(now),
+            metrics: ServerMetrics::default(),
             state: SharedState::new(now),
         }
     }
@@ -56,6 +57,11 @@ impl ServerStats {
 
     pub(crate) fn to_unix_time(&self, instant: Instant) -> Duration {
         self.started_unix + instant.saturating_duration_since(self.started)
+    }
+
+    /// Returns when the active configuration was loaded.
+    fn loaded_at(&self) -> Instant {
+        lock_ignore_poison(&self.metrics.reloads.reloaded_at).unwrap_or(self.started)
     }
 }
 

@@ -68,9 +68,7 @@ impl ServerStats {
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
             receivers: Some(self.state.alerts.receiver_names()),
-            loaded_s_ago: now
-                .saturating_duration_since(*lock_ignore_poison(&self.metrics.reloads.loaded_at))
-                .as_secs(),
+            loaded_s_ago: now.saturating_duration_since(self.loaded_at()).as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
             repository: self.state.repository_state().map(|repository| repository_status(&repository)),
             warming: snapshot.is_warming_up,
