@@ -227,9 +227,6 @@ fn read_stored_rotation(state_dir: &Path) -> RotationState {
 
 /// Returns an empty baseline if the previous run saved none.
 pub(crate) fn read_baseline(state_dir: &Path) -> StoredRemovalBaseline {
-    let baseline = state::read_removal_baseline(state_dir).unwrap_or_else(|error| {
-        tracing::warn!("{error}");
-        None
-    });
-    baseline.unwrap_or_default()
+    let baseline = state::read_removal_baseline(state_dir).inspect_err(|error| tracing::warn!("{error}"));
+    baseline.ok().flatten().unwrap_or_default()
 }

@@ -215,10 +215,8 @@ fn reject_emptied_files(config_path: &Path, loaded: LoadedConfig) -> Result<Load
 /// Returns `None` unless the copy exists and is still valid. `reason` is logged to explain why the files on
 /// disk are not used.
 fn load_last_good(config_path: &Path, reason: &str) -> Option<LoadedConfig> {
-    let found = last_good::find_last_good(config_path).unwrap_or_else(|message| {
-        tracing::error!("{message}");
-        None
-    })?;
+    let found =
+        last_good::find_last_good(config_path).inspect_err(|error| tracing::error!("{error}")).ok()??;
     let saved_at = format_rfc3339(found.created_at());
     match found.load() {
         Ok(loaded) => {

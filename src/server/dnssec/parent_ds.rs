@@ -79,14 +79,9 @@ impl TrustedZoneState {
 
 impl ParentDsTracker {
     pub(crate) fn new(state_dir: PathBuf) -> ParentDsTracker {
-        let zones = read_parent_ds(&state_dir).unwrap_or_else(|error| {
-            tracing::warn!("{error}");
-            ParentDsExpiry::new()
-        });
-        let cached = read_cached_ds(&state_dir).unwrap_or_else(|error| {
-            tracing::warn!("{error}");
-            BTreeMap::new()
-        });
+        let warn = |error: &String| tracing::warn!("{error}");
+        let zones = read_parent_ds(&state_dir).inspect_err(warn).unwrap_or_default();
+        let cached = read_cached_ds(&state_dir).inspect_err(warn).unwrap_or_default();
         ParentDsTracker {
             state_dir,
             responses: Mutex::default(),

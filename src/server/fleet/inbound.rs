@@ -19,10 +19,9 @@ use steerdns_io::state;
 
 impl Fleet {
     pub(super) async fn restore_commands(self: &Arc<Fleet>) {
-        let stored = state::read_fleet_commands(&self.shared.state_dir).unwrap_or_else(|message| {
-            tracing::error!("{message}");
-            Vec::new()
-        });
+        let stored = state::read_fleet_commands(&self.shared.state_dir)
+            .inspect_err(|error| tracing::error!("{error}"))
+            .unwrap_or_default();
         let stored: Vec<Arc<str>> = stored.into_iter().map(Arc::from).collect();
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
         let credentials = self.credentials();

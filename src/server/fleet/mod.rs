@@ -180,10 +180,9 @@ fn build_fleet(
     };
 
     let saved_state = state::read_fleet_state(&shared.state_dir).unwrap_or_default();
-    let stored_sync = state::read_fleet_sync(&shared.state_dir).unwrap_or_else(|message| {
-        tracing::error!("{message}");
-        Default::default()
-    });
+    let stored_sync = state::read_fleet_sync(&shared.state_dir)
+        .inspect_err(|error| tracing::error!("{error}"))
+        .unwrap_or_default();
     let replication = records::ReplicationState::default();
 
     let member_settings = MemberSettings {

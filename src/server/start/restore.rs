@@ -32,7 +32,6 @@ use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::dns::dynamic::journal::RecordJournal;
 use steerdns_core::health::clock_step::WallClock;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
-use steerdns_core::topology::membership::Memberships;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::load::emptied_files::FileEmptiness;
@@ -238,14 +237,9 @@ fn restore_publisher(
     config: &ServerConfig,
     stats: &ServerStats,
 ) -> (Publisher, WallClock) {
-    let stored = state::read_verdicts(&config.state, SystemTime::now()).unwrap_or_else(|error| {
-        tracing::warn!("{error}");
-        Vec::new()
-    });
-    let memberships = state::read_memberships(&config.state).unwrap_or_else(|error| {
-        tracing::warn!("{error}");
-        Memberships::new()
-    });
+    let warn = |error: &String| tracing::warn!("{error}");
+    let stored = state::read_verdicts(&config.state, SystemTime::now()).inspect_err(warn).unwrap_or_default();
+    let memberships = state::read_memberships(&config.state).inspect_err(warn).unwrap_or_default();
     let previous_plan = last_good::load_replaced_plan(config);
 
     let now = Instant::now();

@@ -18,10 +18,9 @@ pub(crate) struct ReadinessState(watch::Sender<Lifecycle>);
 impl ReadinessState {
     /// Loads the operator's request to fail `/readyz` that an earlier run saved in `state_dir`, if any.
     pub(crate) fn restore(&self, state_dir: &Path) {
-        let withdrawal = state::read_withdrawal(state_dir).unwrap_or_else(|error| {
-            tracing::error!("{error}");
-            None
-        });
+        let withdrawal = state::read_withdrawal(state_dir)
+            .inspect_err(|error| tracing::error!("{error}"))
+            .unwrap_or_default();
         if let Some(Withdrawal { since, who, why }) = &withdrawal {
             tracing::warn!(
                 "this nameserver was withdrawn by {who} at {since} ({why}); `/readyz` fails until you run \

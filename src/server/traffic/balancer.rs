@@ -56,10 +56,9 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
     } = context;
     let mut tick = delaying_interval(STEP_INTERVAL);
 
-    let stored_loads = demand::read_demand(&state_dir, SystemTime::now()).unwrap_or_else(|error| {
-        tracing::warn!("{error}");
-        Vec::new()
-    });
+    let stored_loads = demand::read_demand(&state_dir, SystemTime::now())
+        .inspect_err(|error| tracing::warn!("{error}"))
+        .unwrap_or_default();
     let mut reranker = Reranker::from_learned_demand(stored_loads.into_iter().collect());
     for alert in read_alerts(&state_dir).unwrap_or_default().reported {
         if let Some(cluster) = alert.condition.identity.cluster_without_load() {

@@ -65,10 +65,8 @@ pub(crate) struct SerialStore {
 impl SerialStore {
     /// Starts empty if the previous run's serials cannot be read.
     pub(crate) fn load(state_dir: &Path, state_writer: Arc<StateWriter>) -> SerialStore {
-        let checkpoints = state::read_serials(state_dir).unwrap_or_else(|error| {
-            tracing::warn!("{error}");
-            HashMap::new()
-        });
+        let checkpoints =
+            state::read_serials(state_dir).inspect_err(|error| tracing::warn!("{error}")).unwrap_or_default();
         SerialStore { state_writer, checkpoints: Mutex::new(checkpoints) }
     }
 
