@@ -148,23 +148,13 @@ impl AuditLog {
     }
 
     pub(crate) fn record_invalid_tokens(&self, misuse: AuthFailureReport) {
-        let AuthFailureReport {
-            client: from,
-            required_role: permission,
-            count: attempts,
-            is_rate_limited: is_throttled,
-        } = misuse;
-        let mut message = match attempts {
-            1 => format!(
-                "rejected an invalid admin token (the request required role `{}`)",
-                permission.as_str()
-            ),
-            _ => format!(
-                "rejected {attempts} invalid admin tokens (the last request required role `{}`)",
-                permission.as_str()
-            ),
+        let AuthFailureReport { client: from, required_role, count, is_rate_limited } = misuse;
+        let role = required_role.as_str();
+        let mut message = match count {
+            1 => format!("rejected an invalid admin token (the request required role `{role}`)"),
+            _ => format!("rejected {count} invalid admin tokens (the last request required role `{role}`)"),
         };
-        if is_throttled {
+        if is_rate_limited {
             message += "; further attempts from this address are logged at most once every 6 seconds";
         }
         tracing::warn!(%from, "{message}");

@@ -328,13 +328,10 @@ impl<'a> ConfigLoader<'a> {
 
         let cache_update = cache.map(|cache| {
             cache.set_active(&plan, &geo_data);
-            let cache = Arc::clone(cache);
-            let state_dir = server.state.clone();
-            let maps = plan.maps.clone();
             MapCacheUpdate {
-                cache,
-                state_dir,
-                maps,
+                cache: Arc::clone(cache),
+                state_dir: server.state.clone(),
+                maps: plan.maps.clone(),
                 databases,
                 geo_fingerprint: fingerprint,
                 locations: shared_locations,

@@ -31,13 +31,12 @@ pub fn read_serials(directory: &Path) -> Result<HashMap<Name, ZoneCheckpoint>, S
     let parse_row = |(zone, row): (String, Vec<Option<u64>>)| {
         let column = |index: usize| row.get(index).copied().flatten();
         let serial = |value: Option<u64>| value.and_then(|serial| u32::try_from(serial).ok());
-        let spent = serial(column(2));
-        let given_unix_secs = column(3);
+
         let checkpoint = ZoneCheckpoint {
             serial: serial(column(0))?,
             digest: column(1)?,
-            tainted_serial: spent,
-            assigned_unix_secs: given_unix_secs,
+            tainted_serial: serial(column(2)),
+            assigned_unix_secs: column(3),
         };
         Some((Name::parse(&zone, None).ok()?, checkpoint))
     };

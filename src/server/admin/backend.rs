@@ -76,16 +76,15 @@ impl ServerBackend {
             move || Arc::clone(&snapshot_cell.load().plan.settings.access),
             move |failures| audit_log.record_invalid_tokens(failures),
         );
-        let allowed_hosts = names.chain(nsid).collect();
-        let activity = ActivityCache::default();
+
         ServerBackend {
             context,
             handle,
             world_map,
             addresses,
-            allowed_hosts,
+            allowed_hosts: names.chain(nsid).collect(),
             authenticator,
-            activity,
+            activity: ActivityCache::default(),
             rejected_heartbeats: Mutex::default(),
         }
     }

@@ -125,25 +125,19 @@ impl GitSync {
             ..GitSyncState::default()
         };
 
-        let state_dir = config.state.clone();
-        let interrupt = Arc::default();
-        let poll_pending = Arc::default();
-        let stats = Arc::clone(stats);
-        let state_writer = Arc::clone(state_writer);
-        let audit_log = Arc::clone(audit_log);
         let git_sync = GitSync {
             mirror,
             reload_notices: String::new(),
             last_activation: None,
             rejection_kind: AdminErrorKind::Conflict,
-            state_dir,
+            state_dir: config.state.clone(),
             status,
             requests,
-            stats,
-            state_writer,
-            audit_log,
-            interrupt,
-            poll_pending,
+            stats: Arc::clone(stats),
+            state_writer: Arc::clone(state_writer),
+            audit_log: Arc::clone(audit_log),
+            interrupt: Arc::default(),
+            poll_pending: Arc::default(),
         };
         git_sync.publish_status();
         Some(git_sync)
