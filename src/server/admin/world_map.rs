@@ -87,22 +87,18 @@ impl WorldMapBuilder {
     fn load_route_clients(&self, snapshot: &Snapshot, route: &ServiceRoute) -> Result<RouteClients, String> {
         let mut cache = lock_ignore_poison(&self.cache);
         let plan = &snapshot.plan;
-        if cache.as_ref().is_none_or(|cache| !cache.plan.is_from_same_load(plan)) {
-            *cache = None;
+        // The outdated locations are freed before the new ones are read.
+        drop(cache.take_if(|cache| !cache.plan.is_from_same_load(plan)));
+        let cache = cache.get_or_insert_with(|| {
             let sources = self.stats.state.geo_sources();
-            let is_country_level = sources.uses_country_table();
-            let locations = sources.client_locations().map(Arc::new);
-            let plan = Arc::clone(plan);
-            let clients_by_map = HashMap::new();
-            *cache = Some(ClientLocationCache {
-                plan,
-                locations,
-                is_country_level,
-                clients_by_map,
+            ClientLocationCache {
+                plan: Arc::clone(plan),
+                locations: sources.client_locations().map(Arc::new),
+                is_country_level: sources.uses_country_table(),
+                clients_by_map: HashMap::new(),
                 last_used: Instant::now(),
-            });
-        }
-        let Some(cache) = cache.as_mut() else { return Err("client locations are unavailable".into()) };
+            }
+        });
         // An error does not refresh `last_used`, so it expires and the load is retried even if maps are
         // requested constantly.
         let locations = cache.locations.clone()?;
