@@ -59,7 +59,7 @@ pub struct ReplaceRequest {
 }
 
 /// A request from `steerdns drain`, `down`, `up` or `clear`, or from the API.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OverrideRequest {
     /// The nodes to override. See [`NodeSelector`](steerdns_core::health::overrides::NodeSelector).

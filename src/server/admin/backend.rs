@@ -16,10 +16,9 @@ use crate::fleet::histories::read_local_page;
 use crate::handle::ServerHandle;
 use crate::handle::drills::{start_drill, stop_drill};
 use crate::journal::audit::RejectionLogLimiter;
-use crate::overrides::resolve_overridden_target;
+use crate::overrides::{resolve_overridden_target, resolve_target};
 use crate::process;
 use crate::requests::PublisherRequest;
-use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::authority::plan::Plan;
@@ -376,11 +375,6 @@ fn find_reporting_node<'p>(
             )))
         }
     }
-}
-
-fn resolve_target(target: &str, inventory: &Inventory) -> Result<NodeSelector, AdminError> {
-    let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
-    resolve_selector(&target, inventory).map_err(|error| AdminError::not_found(error.to_string()))
 }
 
 #[cfg(test)]

@@ -22,12 +22,8 @@ impl ServerHandle {
             target: target.into(),
             verdict: action.keyword().into(),
             why: "preview".into(),
-            who: String::new(),
-            length: String::new(),
             at: at.into(),
-            here: false,
-            yes: false,
-            keep_scheduled: false,
+            ..OverrideRequest::default()
         };
         let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
         let simulated =

@@ -285,6 +285,11 @@ fn predict_effect(publisher: &Publisher, entry: RuntimeOverride) -> OverrideEffe
     }
 }
 
+pub(crate) fn resolve_target(target: &str, inventory: &Inventory) -> Result<NodeSelector, AdminError> {
+    let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
+    resolve_selector(&target, inventory).map_err(|error| AdminError::not_found(error.to_string()))
+}
+
 /// Like [`resolve_selector`], but also finds nodes that are gone, as long as one of `overrides` names them.
 pub(crate) fn resolve_overridden_target<'o>(
     selector: &NodeSelector,

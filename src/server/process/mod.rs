@@ -45,8 +45,5 @@ pub(crate) fn write_process_metrics(metrics: &mut Exposition) {
 }
 
 pub(crate) fn random_u64() -> Result<u64, StartError> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))?;
-    Ok(u64::from_ne_bytes(bytes))
+    getrandom::u64().map_err(|error| StartError(format!("cannot get random numbers from the OS: {error}")))
 }

@@ -1,9 +1,9 @@
 //! Resolves the nodes whose failure a drill simulates.
 
+use crate::overrides::resolve_target;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::Inventory;
@@ -17,13 +17,9 @@ pub(crate) fn resolve_selectors(
     kill: &[String],
     inventory: &Inventory,
 ) -> Result<Vec<NodeSelector>, AdminError> {
-    let selector = |text: &String| {
-        let selector = NodeSelector::parse(text).map_err(AdminError::invalid)?;
-        resolve_selector(&selector, inventory).map_err(|error| AdminError::not_found(error.to_string()))
-    };
     match kill.len() {
         0 => Err(AdminError::invalid("a target is required (for example, `--kill sin/sin-1`)")),
-        1..=MAX_KILL_TARGETS => kill.iter().map(selector).collect(),
+        1..=MAX_KILL_TARGETS => kill.iter().map(|target| resolve_target(target, inventory)).collect(),
         _ => Err(AdminError::invalid(format!(
             "too many targets (maximum {MAX_KILL_TARGETS}); use a pattern to match several nodes"
         ))),
