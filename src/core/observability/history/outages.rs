@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::entry::TargetOutage;
-use super::period::{ClockReading, saturating_millis};
+use super::period::ClockReading;
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot, TargetState};
+use crate::base::time::duration_to_millis;
 use crate::health::check::leaf_checks;
 use crate::health::target::{ProbeSpec, TargetKey, carry_over_state};
 use crate::health::verdict::DRILL_LAYER;
@@ -156,7 +157,7 @@ impl TargetOutageTracker {
             self.outage.take().unwrap_or_else(|| self.start_outage(observation, is_same_verdict));
         let key = &state.target.spec.key;
         outage.promise_ms =
-            outage.promise_ms.or(detection_bounds.get(&key.check).copied().map(saturating_millis));
+            outage.promise_ms.or(detection_bounds.get(&key.check).copied().map(duration_to_millis));
 
         if let Some(failure) = failures.remove(key)
             && outage.out_ms.is_none()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::entry::CHECKPOINT_INTERVAL;
-use crate::base::time::format_rfc3339;
+use crate::base::time::{duration_to_millis, format_rfc3339};
 
 /// How far beyond a period entries are read, in ms. Some entries are written shortly after the event that
 /// they record, and the next entry shows that the server was still running.
@@ -33,7 +33,7 @@ impl ReportPeriod {
         let lookback_ms = match kind {
             "server" | "start" | "stop" | "dropped" => return true,
             "outage" | "move" | "countries" | "path" | "restating" => {
-                saturating_millis(CHECKPOINT_INTERVAL) + READ_MARGIN_MS
+                duration_to_millis(CHECKPOINT_INTERVAL) + READ_MARGIN_MS
             }
             _ => READ_MARGIN_MS,
         };
@@ -51,7 +51,7 @@ pub struct ClockReading {
 impl ClockReading {
     /// Converts an earlier instant to Unix milliseconds.
     pub(crate) fn unix_ms_at(self, earlier: Instant) -> u64 {
-        self.unix_ms.saturating_sub(saturating_millis(self.instant.saturating_duration_since(earlier)))
+        self.unix_ms.saturating_sub(duration_to_millis(self.instant.saturating_duration_since(earlier)))
     }
 }
 
@@ -63,10 +63,6 @@ impl Serialize for WallTime {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&format_rfc3339(Duration::from_millis(self.0)))
     }
-}
-
-pub fn saturating_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Rounds up to a length that reads well, such as 30 seconds or 5 minutes. Lengths above 12 hours are whole days.

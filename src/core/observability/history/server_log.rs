@@ -9,9 +9,10 @@ use super::entry::{
     HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, PathIncident, TargetOutage, TrafficShiftKey,
     TrafficShiftState,
 };
-use super::period::{ReportPeriod, WallTime, saturating_millis};
+use super::period::{ReportPeriod, WallTime};
 use super::traffic_impact::ShiftPhase;
 use crate::authority::impact::displaced::DisplacementReason;
+use crate::base::time::duration_to_millis;
 use crate::steering::path_trouble::PathKey;
 
 /// How many consecutive [`HistoryEvent::Alive`] entries must be missing to count as a gap. A busy machine
@@ -239,7 +240,7 @@ impl<'l> ServerTimeline<'l> {
             }
             HistoryEvent::Start => self.record_gap(last.ms, entry.ms, shutdown_reason(last).into()),
             _ if entry.ms.saturating_sub(last.ms)
-                > MISSED_HEARTBEATS_FOR_GAP * saturating_millis(HISTORY_HEARTBEAT_INTERVAL) =>
+                > MISSED_HEARTBEATS_FOR_GAP * duration_to_millis(HISTORY_HEARTBEAT_INTERVAL) =>
             {
                 let why = "nothing was recorded; the server stalled, its clock jumped, or disk writes failed";
                 self.record_gap(last.ms, entry.ms, why.into());

@@ -5,8 +5,9 @@
 use super::input::BalanceInput;
 use super::output::{BalanceRole, ClusterBalance, ShedShare};
 use super::settings::BalanceConfig;
-use super::slot_state::{SlotPlacement, to_millis};
+use super::slot_state::SlotPlacement;
 use super::working_state::StepState;
+use crate::base::time::duration_to_millis;
 
 /// Clients count as returning for this long after one of their slots has, because a large slot needs several steps.
 const RETURN_PAUSE_MS: u64 = 10_000;
@@ -87,6 +88,6 @@ impl ShedHistory {
     }
 
     pub(super) fn has_shed_recently(&self, config: &BalanceConfig, now_ms: u64) -> bool {
-        self.shed_ms.is_some_and(|shed_ms| now_ms - shed_ms < to_millis(config.hold_time))
+        self.shed_ms.is_some_and(|shed_ms| now_ms - shed_ms < duration_to_millis(config.hold_time))
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::input::{ClusterCapacity, UtilizationReport};
 use super::settings::BalanceConfig;
-use super::slot_state::to_millis;
+use crate::base::time::duration_to_millis;
 
 /// The reports at or above the low watermark must span this long before relief starts. A shorter peak, such as a
 /// scheduled job, is not an audience.
@@ -67,7 +67,7 @@ impl LoadTrend {
             return 0.0;
         };
         let load = report.utilization;
-        let measured_ms = now_ms.saturating_sub(to_millis(report.age));
+        let measured_ms = now_ms.saturating_sub(duration_to_millis(report.age));
         let watermarks = &config.watermarks;
         let rise = self.update_average(report, watermarks.low(), elapsed);
         let busy_ms = self.update_busy_span(load, watermarks.low(), measured_ms);

@@ -11,10 +11,9 @@ use serde_json::Value;
 use super::format::{date_part, format_count, json_str, render_command, render_message, time_part};
 use super::graphs::is_override_of;
 use super::{DashboardData, render_heading};
-use steerdns_core::base::time::{format_rfc3339, parse_rfc3339};
+use steerdns_core::base::time::{duration_to_millis, format_rfc3339, parse_rfc3339};
 use steerdns_core::observability::event::EventPayload;
 use steerdns_core::observability::history::activity::{ActivityEvent, ActivitySubject};
-use steerdns_core::observability::history::period::saturating_millis;
 use steerdns_core::observability::legacy::mentions_cluster;
 use steerdns_core::observability::status::ClusterStatus;
 
@@ -116,7 +115,7 @@ pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus
 
 /// Newest first.
 fn stored_events(data: &DashboardData) -> impl Iterator<Item = &ActivityEvent> {
-    let now_ms = parse_rfc3339(&data.timestamp).map_or(0, saturating_millis);
+    let now_ms = parse_rfc3339(&data.timestamp).map_or(0, duration_to_millis);
     data.recorded.activity.iter().flat_map(move |activity| activity.recent_events(now_ms))
 }
 
@@ -147,7 +146,7 @@ fn collect_buffered_events(data: &DashboardData) -> Vec<ActivityEvent> {
 
 fn event_time_ms(event: &Value) -> u64 {
     // An ID is the event's time in milliseconds, or slightly more.
-    parse_rfc3339(json_str(&event["at"])).map(saturating_millis).or(event["id"].as_u64()).unwrap_or(0)
+    parse_rfc3339(json_str(&event["at"])).map(duration_to_millis).or(event["id"].as_u64()).unwrap_or(0)
 }
 
 /// Converts an event from `GET /events`.

@@ -24,9 +24,9 @@ use crate::admin::problem::ApiError;
 use crate::admin::requests::{HistoryRequest, RecordQuery};
 use crate::admin::responses::DrillStatus;
 use steerdns_core::base::metrics::Exposition;
-use steerdns_core::base::time::parse_rfc3339;
+use steerdns_core::base::time::{duration_to_millis, parse_rfc3339};
 use steerdns_core::observability::history::entry::HistoryPage;
-use steerdns_core::observability::history::period::{ReportPeriod, saturating_millis};
+use steerdns_core::observability::history::period::ReportPeriod;
 use steerdns_core::observability::status::node_survey::PendingNode;
 
 /// How many audit log entries are returned by default.
@@ -236,7 +236,7 @@ async fn get_history(
             )
         };
         query_param(query, key)
-            .map(|text| parse_rfc3339(&text).map(saturating_millis).ok_or_else(|| invalid(text)))
+            .map(|text| parse_rfc3339(&text).map(duration_to_millis).ok_or_else(|| invalid(text)))
             .transpose()
     };
     let period = ReportPeriod {
