@@ -115,7 +115,7 @@ impl JoinState {
                 FleetFault::UnusableCertificate => AlertKind::FleetCertificate,
             };
             AlertCondition::new(
-                AlertKey { kind, labels: vec![(AlertLabel::Nameserver, Arc::clone(&self.server))] },
+                AlertKey::with_label(kind, AlertLabel::Nameserver, Arc::clone(&self.server)),
                 sanitize_line(&self.format_fault(*fault, reason)),
                 *since,
             )

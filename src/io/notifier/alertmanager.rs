@@ -160,8 +160,7 @@ mod tests {
     use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
 
     fn node_down_alert(node: &str) -> Alert {
-        let labels = vec![(AlertLabel::Node, node.into())];
-        let identity = AlertKey { kind: AlertKind::NodeDown, labels };
+        let identity = AlertKey::with_label(AlertKind::NodeDown, AlertLabel::Node, node.into());
         Alert {
             facts: None,
             identity,

@@ -109,7 +109,7 @@ mod tests {
             place: Some(AffectedCluster { cluster: "sin".into(), nodes: 4, region }),
             is_inhibited: true,
             ..AlertCondition::new(
-                AlertKey { kind: AlertKind::NodeDown, labels: vec![(AlertLabel::Cluster, "sin".into())] },
+                AlertKey::with_label(AlertKind::NodeDown, AlertLabel::Cluster, "sin".into()),
                 summary,
                 Duration::from_millis(1_795_000_000_123),
             )

@@ -77,9 +77,8 @@ impl Fleet {
             (RENEWAL_WINDOW - RENEWAL_GRACE_PERIOD).saturating_sub(credentials.remaining_validity());
         if credentials.is_locked_out() || !overdue.is_zero() {
             let summary = describe_certificate_problem(&credentials);
-            let labels = vec![(AlertLabel::Nameserver, self.name())];
             conditions.push(AlertCondition::new(
-                AlertKey { kind: AlertKind::FleetCertificate, labels },
+                AlertKey::with_label(AlertKind::FleetCertificate, AlertLabel::Nameserver, self.name()),
                 sanitize_line(&summary),
                 unix_time.saturating_sub(overdue),
             ));

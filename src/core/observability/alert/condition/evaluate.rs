@@ -185,10 +185,7 @@ pub fn stale_database_conditions(
     let stale = databases.iter().filter(|database| unix_time.saturating_sub(database.built_at) > max_age);
     let condition = |database: &DatabaseBuildDate| {
         AlertCondition::new(
-            AlertKey {
-                kind: AlertKind::DatabaseTooOld,
-                labels: vec![(AlertLabel::Database, Arc::clone(&database.name))],
-            },
+            AlertKey::with_label(AlertKind::DatabaseTooOld, AlertLabel::Database, Arc::clone(&database.name)),
             sanitize_line(&format!(
                 "GeoIP database {} is out of date: built on {}, more than {} days ago",
                 database.name,

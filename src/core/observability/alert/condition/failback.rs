@@ -24,10 +24,7 @@ pub(super) fn pending_failback_conditions(
         Some(AlertCondition {
             place: Some(affected.clone()),
             ..AlertCondition::new(
-                AlertKey {
-                    kind: AlertKind::ClusterHeldBack,
-                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-                },
+                AlertKey::with_label(AlertKind::ClusterHeldBack, AlertLabel::Cluster, Arc::clone(key)),
                 sanitize_line(&format!(
                     "cluster {key} has recovered and is awaiting manual failback; {qualifier} traffic stays on \
                  other clusters until you run `steerdns clear {key}`"

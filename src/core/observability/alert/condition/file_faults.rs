@@ -31,10 +31,7 @@ pub fn unwritable_state_condition(faults: &[FileFault]) -> Option<AlertCondition
 pub fn lost_state_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| {
         AlertCondition::new(
-            AlertKey {
-                kind: AlertKind::StateLost,
-                labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
-            },
+            AlertKey::with_label(AlertKind::StateLost, AlertLabel::File, Arc::clone(&fault.file)),
             sanitize_line(&fault.reason),
             fault.since,
         )
@@ -93,10 +90,7 @@ pub fn listener_certificate_condition(
 pub fn unusable_source_conditions(faults: &[FileFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| {
         AlertCondition::new(
-            AlertKey {
-                kind: AlertKind::SourceUnusable,
-                labels: vec![(AlertLabel::File, Arc::clone(&fault.file))],
-            },
+            AlertKey::with_label(AlertKind::SourceUnusable, AlertLabel::File, Arc::clone(&fault.file)),
             sanitize_line(&format!(
                 "using the last known good version of {} because the current file is unusable: {}",
                 fault.file, fault.reason

@@ -121,10 +121,7 @@ fn flapping_condition(
     AlertCondition {
         place: last_outage.place.clone(),
         ..AlertCondition::new(
-            AlertKey {
-                kind: AlertKind::ClusterFlapping,
-                labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
-            },
+            AlertKey::with_label(AlertKind::ClusterFlapping, AlertLabel::Cluster, Arc::clone(cluster)),
             format!(
                 "cluster {cluster} is flapping: it went down {failure_count} times within 30 minutes, and its \
              traffic fails over each time"

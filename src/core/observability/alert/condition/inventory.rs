@@ -13,10 +13,7 @@ use crate::topology::cluster::NodeOrigin;
 /// `since` is the Unix time of the first fetch that had a problem.
 pub fn unusable_inventory_condition(cluster: &Arc<str>, problem: &str, since: Duration) -> AlertCondition {
     AlertCondition::new(
-        AlertKey {
-            kind: AlertKind::InventoryUnusable,
-            labels: vec![(AlertLabel::Cluster, Arc::clone(cluster))],
-        },
+        AlertKey::with_label(AlertKind::InventoryUnusable, AlertLabel::Cluster, Arc::clone(cluster)),
         sanitize_line(problem),
         since,
     )

@@ -31,10 +31,11 @@ pub(super) fn prolonged_limit_conditions(
         }
         let Some(limit) = pools.client_limit() else { continue };
 
-        let key = AlertKey {
-            kind: AlertKind::ClusterLimited,
-            labels: vec![(AlertLabel::Cluster, Arc::clone(&affected.cluster))],
-        };
+        let key = AlertKey::with_label(
+            AlertKind::ClusterLimited,
+            AlertLabel::Cluster,
+            Arc::clone(&affected.cluster),
+        );
         let summary = describe_limit(snapshot, all_clusters, &diversions, id, 100.0 * limit);
         conditions.push(AlertCondition {
             place: Some(affected.clone()),

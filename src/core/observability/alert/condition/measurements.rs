@@ -129,7 +129,7 @@ fn build_condition(
         table.file,
         format_coarse_time_span(unix_time.saturating_sub(measured_until))
     );
-    let labels = vec![(AlertLabel::File, Arc::clone(&table.file))];
-    let identity = AlertKey { kind: AlertKind::MeasurementsTooOld, labels };
+    let identity =
+        AlertKey::with_label(AlertKind::MeasurementsTooOld, AlertLabel::File, Arc::clone(&table.file));
     AlertCondition::new(identity, sanitize_line(&summary), measured_until.saturating_add(max_age))
 }

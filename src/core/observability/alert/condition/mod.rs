@@ -328,6 +328,10 @@ pub struct AlertKey {
 }
 
 impl AlertKey {
+    pub fn with_label(kind: AlertKind, label: AlertLabel, value: Arc<str>) -> AlertKey {
+        AlertKey { kind, labels: vec![(label, value)] }
+    }
+
     /// Returns the text that fleet members hash to identify this alert. It is part of the fleet protocol,
     /// and so are the variant names of the kind and the labels.
     pub fn digest_text(&self) -> String {

@@ -112,8 +112,7 @@ pub(super) fn incomplete_ipv6_conditions(
 
     let condition = |(zone, summary): (u32, String)| {
         let origin = snapshot.plan.served_zones[zone as usize].origin.to_string();
-        let identity =
-            AlertKey { kind: AlertKind::Ipv6Incomplete, labels: vec![(AlertLabel::Zone, origin.into())] };
+        let identity = AlertKey::with_label(AlertKind::Ipv6Incomplete, AlertLabel::Zone, origin.into());
         AlertCondition::new(identity, sanitize_line(&summary), unix_time)
     };
     summaries.into_iter().map(condition).collect()

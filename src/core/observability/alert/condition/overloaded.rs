@@ -28,10 +28,7 @@ pub(super) fn overload_conditions(
             place: Some(affected.clone()),
             is_inhibited,
             ..AlertCondition::new(
-                AlertKey {
-                    kind: AlertKind::ClusterOverloaded,
-                    labels: vec![(AlertLabel::Cluster, Arc::clone(key))],
-                },
+                AlertKey::with_label(AlertKind::ClusterOverloaded, AlertLabel::Cluster, Arc::clone(key)),
                 sanitize_line(&format!(
                     "cluster {key} is {state}: its nodes report a load of {:.0}% of capacity",
                     100.0 * utilization
@@ -88,8 +85,7 @@ pub(super) fn missing_load_conditions(
     let mut conditions = Vec::new();
     for (cluster, MissingLoad { check, has_other_source }) in &snapshot.rank_adjustments.missing_loads {
         let Some(id) = snapshot.plan.inventory.find_id(cluster) else { continue };
-        let labels = vec![(AlertLabel::Cluster, Arc::clone(cluster))];
-        let identity = AlertKey { kind: AlertKind::CheckBlind, labels };
+        let identity = AlertKey::with_label(AlertKind::CheckBlind, AlertLabel::Cluster, Arc::clone(cluster));
         let cause = check
             .as_ref()
             .map(|check| describe_unreadable_load(&snapshot.pools[id], check))

@@ -78,10 +78,11 @@ impl ReceiverFailureMonitor {
             || now.saturating_sub(*since) >= MIN_FAILING_TIME;
         is_failing.then(|| {
             AlertCondition::new(
-                AlertKey {
-                    kind: AlertKind::ReceiverFailing,
-                    labels: vec![(AlertLabel::Receiver, Arc::clone(destination))],
-                },
+                AlertKey::with_label(
+                    AlertKind::ReceiverFailing,
+                    AlertLabel::Receiver,
+                    Arc::clone(destination),
+                ),
                 sanitize_line(&format!("cannot deliver alerts to receiver {destination}: {last_error}")),
                 *since,
             )

@@ -73,7 +73,7 @@ fn secondary_condition(
         other_zones => format!("; {other_zones} other zones are also affected"),
     };
     AlertCondition::new(
-        AlertKey { kind, labels: vec![(AlertLabel::Secondary, address.as_str().into())] },
+        AlertKey::with_label(kind, AlertLabel::Secondary, address.as_str().into()),
         sanitize_line(&format!("secondary {address} {description}{more}")),
         since,
     )

@@ -19,7 +19,7 @@ pub struct SigningFault {
 pub fn signing_conditions(faults: &[SigningFault]) -> impl Iterator<Item = AlertCondition> {
     faults.iter().map(|fault| {
         AlertCondition::new(
-            AlertKey { kind: fault.kind, labels: vec![(AlertLabel::Zone, Arc::clone(&fault.zone))] },
+            AlertKey::with_label(fault.kind, AlertLabel::Zone, Arc::clone(&fault.zone)),
             sanitize_line(&fault.description),
             fault.since,
         )

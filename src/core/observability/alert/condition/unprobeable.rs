@@ -58,7 +58,7 @@ pub(super) fn unprobeable_check_conditions(
             first.other_family_notice().map(|notice| format!("; this address {notice}")).unwrap_or_default()
         );
         Some(AlertCondition::new(
-            AlertKey { kind: AlertKind::CheckBlind, labels: vec![(AlertLabel::Check, Arc::clone(check))] },
+            AlertKey::with_label(AlertKind::CheckBlind, AlertLabel::Check, Arc::clone(check)),
             sanitize_line(&summary),
             counts.since,
         ))
@@ -92,8 +92,7 @@ pub(super) fn blocked_canaries_condition(
         first.cause.as_ref().map(|cause| format!(" ({})", cause.message)).unwrap_or_default()
     );
 
-    let identity =
-        AlertKey { kind: AlertKind::CheckBlind, labels: vec![(AlertLabel::Check, CANARY_KEY.into())] };
+    let identity = AlertKey::with_label(AlertKind::CheckBlind, AlertLabel::Check, CANARY_KEY.into());
     let since = unix_time.saturating_sub(now.saturating_duration_since(first.failing_since));
     Some(AlertCondition::new(identity, sanitize_line(&summary), since))
 }

@@ -337,8 +337,7 @@ mod tests {
     const NOW: Duration = Duration::from_secs(1_795_000_000);
 
     fn sample_notification(summary: &str, count: usize, firing: usize) -> Notification {
-        let identity =
-            AlertKey { kind: AlertKind::NodeDown, labels: vec![(AlertLabel::Cluster, "sin".into())] };
+        let identity = AlertKey::with_label(AlertKind::NodeDown, AlertLabel::Cluster, "sin".into());
         let alert = Alert {
             facts: None,
             identity,
