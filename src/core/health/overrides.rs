@@ -251,7 +251,7 @@ mod tests {
         Node::new(key, Vec::new())
     }
 
-    fn sin_cluster() -> Cluster {
+    pub(super) fn sin_cluster() -> Cluster {
         let nodes = vec![make_node("sin-1"), make_node("sin-2"), make_node("edge-1")];
         let location = GeoPoint::new(1.35, 103.82).unwrap();
         Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", location, nodes) }

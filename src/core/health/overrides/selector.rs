@@ -204,17 +204,7 @@ mod tests {
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::topology::geo::location::GeoPoint;
-
-    fn make_node(key: &str) -> Node {
-        Node::new(key, Vec::new())
-    }
-
-    fn sin_cluster() -> Cluster {
-        let nodes = vec![make_node("sin-1"), make_node("sin-2"), make_node("edge-1")];
-        let location = GeoPoint::new(1.35, 103.82).unwrap();
-        Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", location, nodes) }
-    }
+    use crate::health::overrides::tests::sin_cluster;
 
     #[test]
     fn selects_by_cluster_node_region_or_pattern() {
