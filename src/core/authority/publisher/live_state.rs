@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::admission::AdmissionKey;
 use super::{Publisher, PublisherEvent};
 use crate::authority::plan::Plan;
+use crate::base::time::duration_to_millis;
 use crate::health::failback::{PoolName, StoredFailback};
 use crate::health::overrides::{Coverage, NodeSelector, OverrideChange, RuntimeOverride};
 use crate::health::scheduler::IsolationLevel;
@@ -130,13 +131,12 @@ impl Publisher {
             ends_in_ms: entry.until.map(|until| millis_between(now, until)),
         });
 
-        let to_millis = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let failbacks = self.failbacks.to_stored(now).into_iter().map(|stored| LiveFailback {
             cluster: stored.pool.cluster,
             check: stored.pool.check,
             family: stored.pool.family.label().into(),
-            failed_ms_ago: stored.failed_ago.map(to_millis),
-            released_ms_ago: stored.cleared_ago.map(to_millis),
+            failed_ms_ago: stored.failed_ago.map(duration_to_millis),
+            released_ms_ago: stored.cleared_ago.map(duration_to_millis),
         });
 
         let admissions = self.admissions.iter().flat_map(|(cluster, pools)| {
