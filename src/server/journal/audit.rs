@@ -224,7 +224,7 @@ pub(crate) fn describe_action(action: &str) -> &'static str {
     }
 }
 
-/// Logs a change, or its rejection if `done` is false. The action `challenge` has its own log target.
+/// Logs a change, or its rejection if `done` is false.
 fn log_change(done: bool, AuditActor { name: who, origin: from, .. }: &AuditActor, message: &str) {
     tracing::info!(done, who, from, "{message}");
 }
