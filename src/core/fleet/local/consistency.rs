@@ -85,7 +85,7 @@ const ASPECTS: [(&str, &str, &[ComparedValue]); 3] = [
     ("verdicts", "node health status", &[|summary| summary.verdicts.clone()]),
 ];
 
-/// Returns the digest that 7ceb256 and earlier releases compare, so its inputs must not change. It covers only some
+/// Returns the digest that fleet members on 0.6.0 compare, so its inputs must not change. It covers only some
 /// settings, and excludes routing maps, nodes added by DNS UPDATE or by inventories, and zone serials that each server
 /// generates itself. This is slow with thousands of services.
 pub fn config_digest(plan: &Plan) -> u64 {

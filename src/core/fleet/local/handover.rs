@@ -9,7 +9,7 @@ use crate::fleet::gossip_entry::GossipPriority;
 
 /// The gossip key of the Unix time, in milliseconds, at which a member's handover started. Empty afterward.
 const HANDOVER_KEY: &str = "handover";
-/// How long the announcement of a reachable member applies. An earlier release never withdraws it.
+/// How long the announcement of a reachable member applies.
 pub const MAX_HANDOVER_MS: u64 = 15_000;
 
 impl LocalMember {
