@@ -405,9 +405,8 @@ mod tests {
         let backend = test_backend();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (_stop, stopped) = oneshot::channel();
         let limited_listener = LimitedListener::new(listener, MAX_CONNECTIONS, Duration::from_millis(500));
-        tokio::spawn(serve_until_stopped(limited_listener, backend.clone(), async { _ = stopped.await }));
+        tokio::spawn(serve_until_stopped(limited_listener, backend.clone(), std::future::pending()));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"GET /events HTTP/1.1\r\nHost: admin\r\nLast-Event-ID: 5\r\n\r\n").await.unwrap();
         let mut received = String::new();
