@@ -1,10 +1,14 @@
 //! Sets of the members of a pool. A pool's *members* are a cluster's addresses in one family, and a member's
 //! index is its position in [`Cluster::members`](super::cluster::Cluster::members).
 
-use std::ops::{BitAnd, BitOr, BitOrAssign, Not, Sub};
+use std::ops::Sub;
+
+use derive_more::{BitAnd, BitOr, BitOrAssign, Not};
 
 /// A set of member indices below 128. `&`, `|`, `-` and `!` are intersection, union, difference and complement.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, BitAnd, BitOr, BitOrAssign, Not,
+)]
 pub struct MemberSet(u128);
 
 impl MemberSet {
@@ -69,46 +73,12 @@ impl FromIterator<usize> for MemberSet {
     }
 }
 
-impl BitAnd for MemberSet {
-    type Output = MemberSet;
-
-    #[inline]
-    fn bitand(self, other: MemberSet) -> MemberSet {
-        MemberSet(self.0 & other.0)
-    }
-}
-
-impl BitOr for MemberSet {
-    type Output = MemberSet;
-
-    #[inline]
-    fn bitor(self, other: MemberSet) -> MemberSet {
-        MemberSet(self.0 | other.0)
-    }
-}
-
 impl Sub for MemberSet {
     type Output = MemberSet;
 
     #[inline]
     fn sub(self, other: MemberSet) -> MemberSet {
         MemberSet(self.0 & !other.0)
-    }
-}
-
-impl Not for MemberSet {
-    type Output = MemberSet;
-
-    #[inline]
-    fn not(self) -> MemberSet {
-        MemberSet(!self.0)
-    }
-}
-
-impl BitOrAssign for MemberSet {
-    #[inline]
-    fn bitor_assign(&mut self, other: MemberSet) {
-        self.0 |= other.0;
     }
 }
 

@@ -1,8 +1,8 @@
 //! Loads a GeoIP database in MaxMind DB format (.mmdb) into memory.
 
+use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
-use std::io;
 
 use hashbrown::HashMap;
 
