@@ -113,9 +113,7 @@ pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&
     };
     let find_missing = || -> Option<Vec<&str>> {
         let loaded = fetch_status()?.receivers;
-        let is_missing =
-            |name: &&str| loaded.as_ref().is_some_and(|loaded| !loaded.contains(&(*name).into()));
-        Some(receivers.iter().copied().filter(is_missing).collect())
+        Some(receivers.iter().copied().filter(|name| !loaded.contains(&(*name).into())).collect())
     };
 
     let Some(mut missing) = find_missing() else { return };

@@ -85,11 +85,12 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
     if let Some(line) = status.describe_unreadiness() {
         out += &format!("{line}\n");
     }
-    if let Some(window) = status.recent_queries.or(status.share_window) {
-        let noun = if window.queries == 1 { "query" } else { "queries" };
-        let period = format_age(window.seconds.max(1));
-        out += &format!("this nameserver steered {} {noun} in the last {period}\n", window.queries);
-    }
+
+    let window = status.recent_queries;
+    let noun = if window.queries == 1 { "query" } else { "queries" };
+    let period = format_age(window.seconds.max(1));
+    out += &format!("this nameserver steered {} {noun} in the last {period}\n", window.queries);
+
     if let Some(mode) = &status.udp.xdp {
         out += &format!("serving UDP with XDP {mode}\n");
         out.extend(status.udp.xdp_restrictions.iter().map(|restriction| format!("  {restriction}\n")));

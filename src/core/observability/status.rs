@@ -43,8 +43,8 @@ pub struct ServerStatus {
     pub uptime_s: u64,
     /// How many seconds ago the active configuration was loaded.
     pub loaded_s_ago: u64,
-    /// The names of the active alert receivers; `None` from an earlier release.
-    pub receivers: Option<Vec<Arc<str>>>,
+    /// The names of the active alert receivers.
+    pub receivers: Vec<Arc<str>>,
     pub commit: Option<CommitStatus>,
     pub repository: Option<RepositoryStatus>,
     /// Whether the server is waiting for its first probe results.
@@ -69,8 +69,8 @@ pub struct ServerStatus {
     /// The period that the clusters' shares of queries cover; `None` if there are too few queries, so that
     /// their shares are of address space.
     pub share_window: Option<QueryShareWindow>,
-    /// The same period, even if it has too few queries; `None` from an earlier release.
-    pub recent_queries: Option<QueryShareWindow>,
+    /// The same period, even if it has too few queries.
+    pub recent_queries: QueryShareWindow,
     /// Recent reports from players; `None` without `[https]`.
     pub players: Option<Vec<PlayerReportStatus>>,
     pub zones: Vec<ZoneStatus>,

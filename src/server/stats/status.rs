@@ -67,7 +67,7 @@ impl ServerStats {
                 .map(Into::into),
             version: plan.settings.version.to_string(),
             uptime_s: now.saturating_duration_since(self.started).as_secs(),
-            receivers: Some(self.state.alerts.receiver_names()),
+            receivers: self.state.alerts.receiver_names(),
             loaded_s_ago: now.saturating_duration_since(self.loaded_at()).as_secs(),
             commit: snapshot.commit.as_ref().map(commit),
             repository: self.state.repository_state().map(|repository| repository_status(&repository)),
@@ -88,7 +88,7 @@ impl ServerStats {
                 })
                 .collect(),
             share_window: shares.window,
-            recent_queries: Some(shares.recent_queries),
+            recent_queries: shares.recent_queries,
             players: self
                 .state
                 .encrypted

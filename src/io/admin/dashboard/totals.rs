@@ -31,7 +31,7 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
     let in_rotation = counts.iter().filter(|count| count.in_rotation > 0).count();
     let nodes_in_rotation = counts.iter().map(|count| count.in_rotation).sum();
     let nodes = counts.iter().map(|count| count.total).sum();
-    let window = status.recent_queries.unwrap_or_default();
+    let window = status.recent_queries;
 
     html! {
         dl.totals #totals {
