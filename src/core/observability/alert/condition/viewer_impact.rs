@@ -23,75 +23,86 @@ use crate::steering::rules::RuleOrder;
 use crate::topology::cluster::{ClusterId, IpFamily, Node, OverrideKind};
 
 /// The impact of a problem on viewers, ordered from least to most severe.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+///
+/// The CLI parses the JSON values, also from servers of other releases, so they must not change. People are shown
+/// [`ViewerImpact::description`] instead.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::EnumString,
+    strum::IntoStaticStr,
+)]
 #[serde(from = "String", into = "&'static str")]
 pub enum ViewerImpact {
     /// Viewers are not affected yet.
     #[default]
+    #[strum(serialize = "notice nothing")]
     Unaffected,
     /// Viewers are not affected until a certificate expires.
+    #[strum(serialize = "cannot connect once it has expired")]
     CertificateExpiring,
     /// Viewers get different answers from different nameservers.
+    #[strum(serialize = "get other answers from other nameservers")]
     InconsistentAnswers,
     /// Failed nodes would be removed from rotation late, so viewers would get them for longer.
+    #[strum(serialize = "would get dead addresses for longer")]
     SlowFailover,
     /// Viewers may get nodes that are not the nearest.
+    #[strum(serialize = "may be sent farther")]
     MaybeRerouted,
     /// Viewers get nodes that are not the nearest.
+    #[strum(serialize = "are sent farther")]
     Rerouted,
     /// Viewers are moved back and forth between clusters.
+    #[strum(serialize = "are sent to and fro")]
     Flapping,
     /// Viewers may get nodes that operators had removed from rotation.
+    #[strum(serialize = "may get nodes that operators had taken out")]
     MaybeWithdrawnNodes,
     /// Viewers get overloaded nodes.
+    #[strum(serialize = "may see streams stall")]
     OverloadedNodes,
     /// Some viewers may get nodes that are down.
+    #[strum(serialize = "may get dead addresses")]
     MaybeDownNodes,
     /// Some viewers may get errors from a node that fails intermittently.
+    #[strum(serialize = "may get errors")]
     MaybeErrors,
     /// Some viewers may get no answer.
+    #[strum(serialize = "may get no answer")]
     MaybeUnanswered,
     /// IPv6 is down: viewers without IPv4 cannot connect.
+    #[strum(serialize = "can connect only over IPv4")]
     Ipv4Only,
     /// Some viewers get nodes that are down, because rules allow them no others.
+    #[strum(serialize = "of some networks get dead addresses")]
     SomeDownNodes,
     /// Some viewers get no answer, because rules allow them no other nodes.
+    #[strum(serialize = "of some networks get no answer")]
     SomeUnanswered,
     /// IPv4 is down: viewers without IPv6 cannot connect.
+    #[strum(serialize = "can connect only over IPv6")]
     Ipv6Only,
     /// Viewers behind a validating resolver get no answer.
+    #[strum(serialize = "get no answer if their resolvers validate")]
     DnssecBogus,
     /// Viewers get nodes that are down.
+    #[strum(serialize = "get dead addresses")]
     DownNodes,
     /// Viewers get no answer.
+    #[strum(serialize = "get no answer")]
     Unanswered,
 }
 
 impl ViewerImpact {
-    /// All impacts, with their values in JSON. The CLI parses these values, also from servers of other
-    /// releases, so they must not change. People are shown [`ViewerImpact::description`] instead.
-    const ALL: [(ViewerImpact, &str); 19] = [
-        (ViewerImpact::Unaffected, "notice nothing"),
-        (ViewerImpact::CertificateExpiring, "cannot connect once it has expired"),
-        (ViewerImpact::InconsistentAnswers, "get other answers from other nameservers"),
-        (ViewerImpact::SlowFailover, "would get dead addresses for longer"),
-        (ViewerImpact::MaybeRerouted, "may be sent farther"),
-        (ViewerImpact::Rerouted, "are sent farther"),
-        (ViewerImpact::Flapping, "are sent to and fro"),
-        (ViewerImpact::MaybeWithdrawnNodes, "may get nodes that operators had taken out"),
-        (ViewerImpact::OverloadedNodes, "may see streams stall"),
-        (ViewerImpact::MaybeDownNodes, "may get dead addresses"),
-        (ViewerImpact::MaybeErrors, "may get errors"),
-        (ViewerImpact::MaybeUnanswered, "may get no answer"),
-        (ViewerImpact::Ipv4Only, "can connect only over IPv4"),
-        (ViewerImpact::SomeDownNodes, "of some networks get dead addresses"),
-        (ViewerImpact::SomeUnanswered, "of some networks get no answer"),
-        (ViewerImpact::Ipv6Only, "can connect only over IPv6"),
-        (ViewerImpact::DnssecBogus, "get no answer if their resolvers validate"),
-        (ViewerImpact::DownNodes, "get dead addresses"),
-        (ViewerImpact::Unanswered, "get no answer"),
-    ];
-
     /// Returns a phrase that describes the impact, to follow the word "clients".
     pub fn description(self) -> &'static str {
         match self {
@@ -136,19 +147,10 @@ impl ViewerImpact {
     }
 }
 
-impl From<ViewerImpact> for &'static str {
-    fn from(impact: ViewerImpact) -> &'static str {
-        ViewerImpact::ALL[impact as usize].1
-    }
-}
-
 impl From<String> for ViewerImpact {
     /// An unknown phrase yields `Unaffected`.
     fn from(description: String) -> ViewerImpact {
-        ViewerImpact::ALL
-            .into_iter()
-            .find(|(_, entry)| *entry == description)
-            .map_or(ViewerImpact::Unaffected, |(entry, _)| entry)
+        description.parse().unwrap_or_default()
     }
 }
 
