@@ -257,13 +257,13 @@ mod tests {
         Cluster { region: Some("southeast-asia".into()), ..Cluster::new("sin", location, nodes) }
     }
 
-    fn set_override(
+    pub(super) fn make_override(
         target: &str,
         kind: OverrideKind,
         since: Instant,
-        duration_secs: Option<u64>,
-    ) -> OverrideChange {
-        OverrideChange::Set(RuntimeOverride {
+        until: Option<Instant>,
+    ) -> RuntimeOverride {
+        RuntimeOverride {
             target: NodeSelector::parse(target).unwrap(),
             addresses: Vec::new(),
             coverage: Default::default(),
@@ -272,9 +272,19 @@ mod tests {
             operator: "ana".into(),
             since,
             scheduled_start: None,
-            until: duration_secs.map(|s| since + Duration::from_secs(s)),
+            until,
             stamp: None,
-        })
+        }
+    }
+
+    pub(super) fn set_override(
+        target: &str,
+        kind: OverrideKind,
+        since: Instant,
+        duration_secs: Option<u64>,
+    ) -> OverrideChange {
+        let until = duration_secs.map(|s| since + Duration::from_secs(s));
+        OverrideChange::Set(make_override(target, kind, since, until))
     }
 
     fn effective_kinds(overrides: &OverrideStore) -> Vec<Option<OverrideKind>> {

@@ -145,41 +145,9 @@ impl OverrideStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::overrides::tests::{make_override, set_override};
     use crate::health::overrides::{ClearScope, NodeSelector, OverrideChange};
     use crate::topology::cluster::OverrideKind;
-
-    fn make_override(
-        target: &str,
-        kind: OverrideKind,
-        since: Instant,
-        until: Option<Instant>,
-    ) -> RuntimeOverride {
-        let target = NodeSelector::parse(target).unwrap();
-        let reason = "disk".into();
-        let operator = "ana".into();
-        RuntimeOverride {
-            target,
-            addresses: Vec::new(),
-            coverage: Default::default(),
-            kind,
-            reason,
-            operator,
-            since,
-            scheduled_start: None,
-            until,
-            stamp: None,
-        }
-    }
-
-    fn set_override(
-        target: &str,
-        kind: OverrideKind,
-        since: Instant,
-        duration_secs: Option<u64>,
-    ) -> OverrideChange {
-        let until = duration_secs.map(|s| since + Duration::from_secs(s));
-        OverrideChange::Set(make_override(target, kind, since, until))
-    }
 
     #[test]
     fn overrides_survive_a_restart_and_those_that_expired_meanwhile_are_reported() {
