@@ -69,20 +69,17 @@ use steerdns_core::dns::wire::name::Name;
 const NO_ZONE_MESSAGE: &str = "no importable zones found in the input files";
 
 /// The server or tool whose configuration is imported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, clap::ValueEnum)]
 #[strum(serialize_all = "lowercase")]
 pub enum ImportFormat {
     Gdnsd,
-    /// Knot DNS with mod-geoip.
     Knot,
-    /// PowerDNS: LUA records, or the geoip backend.
     Pdns,
-    /// Amazon Route 53, in the output format of the AWS CLI.
     Route53,
     Octodns,
     Bind,
     Nsd,
-    /// Terraform or OpenTofu: a state or a plan, as JSON.
+    #[value(alias = "opentofu", alias = "tofu")]
     Terraform,
     Dnscontrol,
 }

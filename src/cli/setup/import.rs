@@ -27,7 +27,7 @@ const MAX_LISTED_FILES: usize = 5;
 pub(crate) struct ImportArgs {
     /// Nameserver or tool to import from
     #[arg(value_enum, id = "peer", value_name = "SOURCE")]
-    source: ImportSourceArg,
+    source: ImportFormat,
     /// Files to import, depending on SOURCE.
     ///
     /// gdnsd: the `config` file.
@@ -75,40 +75,9 @@ pub(crate) struct ImportArgs {
     format: DiagnosticFormatArg,
 }
 
-/// A nameserver or tool whose configuration can be converted.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum ImportSourceArg {
-    Gdnsd,
-    Knot,
-    Pdns,
-    Route53,
-    Octodns,
-    Bind,
-    Nsd,
-    #[value(alias = "opentofu", alias = "tofu")]
-    Terraform,
-    Dnscontrol,
-}
-
 /// Parses an absolute domain name. The trailing dot is optional.
 fn parse_zone_name(text: &str) -> Result<Name, String> {
     Name::parse(text, Some(&Name::root())).map_err(|error| error.to_string())
-}
-
-impl From<ImportSourceArg> for ImportFormat {
-    fn from(source: ImportSourceArg) -> ImportFormat {
-        match source {
-            ImportSourceArg::Gdnsd => ImportFormat::Gdnsd,
-            ImportSourceArg::Knot => ImportFormat::Knot,
-            ImportSourceArg::Pdns => ImportFormat::Pdns,
-            ImportSourceArg::Route53 => ImportFormat::Route53,
-            ImportSourceArg::Octodns => ImportFormat::Octodns,
-            ImportSourceArg::Bind => ImportFormat::Bind,
-            ImportSourceArg::Nsd => ImportFormat::Nsd,
-            ImportSourceArg::Terraform => ImportFormat::Terraform,
-            ImportSourceArg::Dnscontrol => ImportFormat::Dnscontrol,
-        }
-    }
 }
 
 impl ImportArgs {
@@ -122,7 +91,7 @@ impl ImportArgs {
         let options = ImportOptions { current_dir, default_check_port: self.port, root, view, zones };
 
         let ImportOutput { files, diagnostics: remarks, summary } =
-            match import_config(self.source.into(), &self.files, disk, &options) {
+            match import_config(self.source, &self.files, disk, &options) {
                 Ok(imported) => imported,
                 Err(diagnostics) => {
                     print_stdout(self.format_diagnostics(&diagnostics));
