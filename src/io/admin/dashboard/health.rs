@@ -12,7 +12,8 @@ use steerdns_core::observability::status::ClusterStatus;
 const OVERLOAD_UTILIZATION: f64 = 1.005;
 
 /// A group of states by which clusters and nodes are counted and filtered. The most urgent sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub(super) enum HealthCategory {
     /// Out of rotation because health checks fail.
     Down,
@@ -30,16 +31,10 @@ pub(super) enum HealthCategory {
 }
 
 impl HealthCategory {
-    /// All categories, with their values in the `state` query parameter, which are also their labels.
-    pub(super) const ALL: [(HealthCategory, &str); 7] = [
-        (HealthCategory::Down, "down"),
-        (HealthCategory::Degraded, "degraded"),
-        (HealthCategory::Overloaded, "overloaded"),
-        (HealthCategory::Drained, "drained"),
-        (HealthCategory::Pending, "pending"),
-        (HealthCategory::Healthy, "healthy"),
-        (HealthCategory::Unused, "unused"),
-    ];
+    /// Returns the value in the `state` query parameter, which is also the label.
+    pub(super) fn name(self) -> &'static str {
+        self.into()
+    }
 
     /// Returns whether an operator should look at a cluster or node in this category: it is down, degraded or
     /// overloaded.

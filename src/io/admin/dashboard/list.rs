@@ -1,6 +1,7 @@
 //! Search, filters and pagination, which keep the dashboard's lists short however large the configuration is.
 
 use maud::{Markup, html};
+use strum::VariantArray;
 
 use super::DashboardParams;
 use super::format::format_number;
@@ -34,7 +35,7 @@ pub(super) fn matches_state(params: &DashboardParams, category: HealthCategory) 
     match params.get("state") {
         "" => true,
         ATTENTION_FILTER => category.needs_attention(),
-        state => HealthCategory::ALL.contains(&(category, state)),
+        state => category.name() == state,
     }
 }
 
@@ -64,7 +65,7 @@ pub(super) fn render_select(
 
 pub(super) fn render_state_select(params: &DashboardParams) -> Markup {
     let mut choices = vec![("", "all states"), (ATTENTION_FILTER, "needs attention")];
-    choices.extend(HealthCategory::ALL.map(|(_, name)| (name, name)));
+    choices.extend(HealthCategory::VARIANTS.iter().map(|category| (category.name(), category.name())));
     render_select(params, "state", "State", &choices)
 }
 

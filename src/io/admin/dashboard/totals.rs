@@ -21,7 +21,7 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
     states.retain(|(category, _), _| *category != HealthCategory::Healthy);
     let state_links = html! {
         @for ((category, label), count) in states {
-            @let name = HealthCategory::ALL[category as usize].1;
+            @let name = category.name();
             @let url = data.params.url_with(&[("state", name), ("q", ""), ("region", ""), ("page", "")]);
             a href={ (url) "#clusters" } data-view { (count) " " (label) } " "
         }
