@@ -24,7 +24,6 @@ const SOURCE_SPECIFIC_KEYS: [(&str, &str); 5] =
 pub struct RawDiscovery {
     /// The settings. A URL still lacks its token and root certificates.
     pub settings: NodeDiscovery,
-    /// The span of `max`.
     pub max_span: SourceSpan,
     pub token_file: Option<SpannedValue<PathBuf>>,
     pub roots: Option<SpannedValue<PathBuf>>,

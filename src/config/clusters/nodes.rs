@@ -16,7 +16,6 @@ pub struct RawNode {
     pub node: Node,
     /// The span of each address.
     pub address_spans: Vec<SourceSpan>,
-    /// The span of `probe`.
     pub probe_span: Option<SourceSpan>,
     /// The checks for which `probe` sets separate addresses.
     pub probe_checks: Vec<SpannedValue<Arc<str>>>,

@@ -14,7 +14,6 @@ use steerdns_core::topology::geo::embedded::BuiltinTable;
 /// An address to listen on.
 const SOCKET: ValueType = Text("address:port", "127.0.0.1:5300");
 pub(super) const NETWORK: ValueType = Text("network", "192.0.2.0/24");
-/// The name of a TSIG key.
 pub(super) const TSIG_KEY_NAME: ValueType = Text("TSIG key name", "standby.example.com");
 
 pub(super) static ROOT: TableSchema = TableSchema::new(&[

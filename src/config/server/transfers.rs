@@ -42,7 +42,6 @@ pub enum RawTsigSecret {
 
 #[derive(Clone, Debug, Default)]
 pub struct RawTransferConfig {
-    /// The span of `notify`.
     pub notify_span: Option<SourceSpan>,
     /// The clients that may transfer zones.
     pub allow: Vec<RawTransferGrant>,

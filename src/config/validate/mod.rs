@@ -119,7 +119,6 @@ pub struct ValidatedConfig {
     pub spans: DefinitionSpans,
     pub effective_settings: EffectiveSettings,
     pub masked_names: MaskedNames,
-    /// The paths of the RTT tables.
     pub rtt_tables: Vec<PathBuf>,
 }
 

@@ -26,7 +26,6 @@ use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 /// A service with its policy, check and fallback resolved.
 pub(super) struct ResolvedService<'w> {
     pub(super) raw: &'w RawService,
-    /// The index of the service's zone.
     pub(super) zone_index: usize,
     /// The index of the service's policy in the policy table. `None` if it could not be resolved, which has
     /// been reported.

@@ -184,7 +184,6 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// The media type of the text.
     pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
     /// Starts a family of counters or gauges. `name` may contain only letters, digits and underscores.

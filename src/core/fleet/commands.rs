@@ -65,7 +65,6 @@ pub enum FleetCommand {
     AcmeChallenge {
         /// The record's owner name.
         name: String,
-        /// The RDATA.
         rdata: Base64Bytes,
         /// When the record expires; `None` if it has been removed.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,7 +14,6 @@ pub struct GossipEntry {
     /// The owner's engine generation when it wrote the value. Each engine start uses a higher number;
     /// chitchat may still relay values from the previous one.
     pub generation: u64,
-    /// The key.
     pub key: String,
     /// The value with its stamp and signature; see [`members`](super::members).
     pub value: String,

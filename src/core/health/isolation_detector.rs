@@ -112,7 +112,6 @@ pub(crate) struct IsolationDetector {
 pub struct ConnectivityLoss {
     /// The affected address family, if probes over the other one can still be sent.
     pub only_family: Option<IpFamily>,
-    /// The last error.
     pub last_error: Arc<str>,
 }
 
@@ -130,7 +129,6 @@ pub(crate) struct IsolationSignals {
     pub recently_failed: TargetFraction,
     /// Targets that count as up although their probes fail.
     pub masked_failures: TargetFraction,
-    /// Canaries that fail.
     pub failing_canaries: TargetFraction,
     /// Targets whose probes cannot be sent.
     pub unprobeable: TargetFraction,

@@ -58,7 +58,6 @@ pub enum VoteStatus {
     Up,
     /// Probes succeed, but the target is held down because of flapping or partial failure.
     HeldDown,
-    /// Down.
     Down,
 }
 
@@ -282,9 +281,7 @@ pub type VotesByCluster = BTreeMap<Arc<str>, Arc<ClusterVotes>>;
 pub struct QuorumPeer {
     /// The name of its nameserver.
     pub name: Arc<str>,
-    /// Its region.
     pub region: Arc<str>,
-    /// Its votes, by cluster.
     pub cluster_votes: Arc<VotesByCluster>,
     pub cluster_details: Arc<DetailsByCluster>,
     /// The peer's record of which clusters with manual failback have failed.

@@ -26,7 +26,6 @@ const ZONE_LEDGER_RULES: LedgerRules = LedgerRules {
 /// The maximum number of warnings about a zone's records that are skipped for the same reason.
 const MAX_SKIPPED_WARNINGS: usize = 10;
 
-/// All files of a zone.
 pub(super) struct OctoDnsZoneFiles {
     pub(super) files: Vec<OctoDnsZoneFile>,
     /// The providers that octoDNS publishes the zone to, if a configuration names them.

@@ -100,7 +100,6 @@ pub struct LoadedConfig {
     pub unusable_files: Vec<FileFault>,
     /// Which of the operator's files were non-empty.
     pub emptiness: FileEmptiness,
-    /// The paths of the RTT tables.
     pub rtt_tables: Vec<PathBuf>,
 }
 

@@ -90,7 +90,6 @@ pub struct XdpQueue {
 struct QueryFrame {
     frame: XdpFrame,
     datagram: UdpFrame,
-    /// The index of its listener.
     listener_index: usize,
     /// The length of its response, once there is one.
     response_len: Option<usize>,

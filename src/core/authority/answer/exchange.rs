@@ -84,7 +84,6 @@ pub struct QueryTime {
 /// The explanation that answers a `_why.<service>` TXT query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WhyExplanation {
-    /// The lines of the explanation.
     pub lines: Vec<String>,
     /// The ECS SCOPE PREFIX-LENGTH of the response being explained.
     pub scope_len: u8,

@@ -27,7 +27,6 @@ enum NodePreference {
     Current,
     /// DNS returns the node to this client.
     InDnsAnswer,
-    /// The node is in rotation.
     InRotation,
     /// The node is in a slow start that has not reached this client.
     SlowStart,

@@ -108,7 +108,6 @@ pub struct Plan {
     pub assignments: Vec<[AddressAssignment; 2]>,
     /// For each cluster and kind of pool: the addresses of each slot when all nodes are down.
     pub serve_all: Vec<Vec<SlotAddressSets>>,
-    /// All probe targets.
     pub targets: Vec<ProbeTarget>,
     /// When the server considers itself isolated instead of marking nodes down.
     pub isolation: IsolationConfig,

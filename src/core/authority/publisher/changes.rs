@@ -24,7 +24,6 @@ pub struct StateChanges {
     pub(super) results_changed: bool,
     /// Service groups that lost their last node or regained one.
     pub all_down: Vec<AllDownEvent>,
-    /// Override changes.
     pub overrides: Vec<OverrideEvent>,
     /// Whether existing overrides were bound to their machines, and so must be stored again.
     pub overrides_bound: bool,

@@ -9,7 +9,6 @@ use super::rrset_write::ChangeAuthor;
 /// One UPDATE, or everything that a peer is missing. It is stored and applied atomically.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct JournalDelta {
-    /// The new entries.
     pub added: Vec<(Dot, RrsetEntry)>,
     /// The dots that have no entry, or no longer have one. A change that deletes entries also adds a dot of
     /// its own here, so the context reveals whether a server missed the deletion.

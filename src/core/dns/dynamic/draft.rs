@@ -21,7 +21,6 @@ const EXPIRED_RETENTION_MS: u64 = 30 * 86_400_000;
 /// A change to one RRset.
 #[derive(Clone, Debug)]
 pub struct RrSetEdit {
-    /// The resulting RRset.
     pub result: RrsetWrite,
     /// The RDATA that the client explicitly added or deleted. Adding an existing record renews it, so that it
     /// survives a concurrent deletion. Other records keep their dots, so that a concurrent deletion removes

@@ -34,7 +34,6 @@ pub struct Edns {
     pub dnssec_ok: bool,
     /// The options that the client requested.
     pub requested: RequestedOptions,
-    /// The client subnet option.
     pub subnet: Option<ClientSubnet>,
     /// The COOKIE option; valid only if [`RequestedOptions::has_cookie`] is true.
     cookie: CookieOption,

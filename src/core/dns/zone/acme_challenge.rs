@@ -52,7 +52,6 @@ pub enum TokenChange {
     Add(Box<[u8]>, Option<AcmeClientId>),
     /// Restores this token with its original expiry.
     Restore(ChallengeToken),
-    /// Removes this token.
     Remove(Box<[u8]>),
     /// Removes all tokens.
     Clear,

@@ -133,7 +133,6 @@ pub(super) struct CompiledNode {
 pub(super) enum AnyAnswer {
     /// HINFO, since the name has records (RFC 8482 §4.2).
     Hinfo,
-    /// The CNAME.
     Cname,
     /// The answer for types without an RRset, because the name has no records here or has a client-dependent
     /// CNAME.

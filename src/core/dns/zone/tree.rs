@@ -25,7 +25,6 @@ pub struct ZoneRecords {
     pub records: Vec<Record>,
     /// A limit on the TTL of negative answers, in addition to those in the SOA record.
     pub max_negative_ttl_secs: Option<u32>,
-    /// The zone's steered names.
     pub steered: Vec<SteeredName>,
     /// Whether answers use the current zone version's serial instead of the zone file's.
     pub uses_managed_serial: bool,

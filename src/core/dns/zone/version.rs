@@ -31,7 +31,6 @@ pub struct ZoneVersion {
 /// What is stored in the state directory about a zone's latest version, for the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ZoneCheckpoint {
-    /// The serial.
     pub serial: u32,
     /// The first 64 bits of the SHA-256 of the records.
     pub digest: u64,

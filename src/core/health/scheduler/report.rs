@@ -68,9 +68,7 @@ pub struct IsolationEvent {
     pub began: bool,
     /// Whether the family's addresses follow the other family's results, instead of keeping their last status.
     pub follows_other_family: bool,
-    /// The targets that failed recently.
     pub recently_failed: TargetFraction,
-    /// The canaries that fail.
     pub failing_canaries: TargetFraction,
     /// Why probes cannot be sent, if that caused the isolation.
     pub connectivity_loss: Option<Arc<ConnectivityLoss>>,
