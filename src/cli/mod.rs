@@ -19,12 +19,15 @@ mod systemd;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
+
+static STDOUT_FAILURE: OnceLock<ExitCode> = OnceLock::new();
 
 /// The template for `steerdns --help`, with one line for each command.
 const HELP_TEMPLATE: &str = "\
@@ -194,7 +197,7 @@ impl CommandLine {
         if self.version {
             return print_version(self.verbose);
         }
-        match self.subcommand {
+        let status = match self.subcommand {
             Some(CliSubcommand::Serve(serve)) => serve.run(),
             Some(CliSubcommand::Check(check)) => check.run(),
             Some(CliSubcommand::Explain(explain)) => explain.run(),
@@ -231,7 +234,8 @@ impl CommandLine {
             Some(CliSubcommand::Completions(completions)) => completions.run(),
             Some(CliSubcommand::Version { verbose }) => print_version(verbose),
             None => print_version(false),
-        }
+        };
+        STDOUT_FAILURE.get().copied().filter(|_| status == ExitCode::SUCCESS).unwrap_or(status)
     }
 }
 
@@ -246,15 +250,20 @@ fn print_version(verbose: bool) -> ExitCode {
     print_stdout(format_args!("{VERSION}{commit}\n{details}"))
 }
 
-/// Prints `text` to standard output without adding a newline. A closed pipe (`| head`) is not an error.
-fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
+/// Adds no newline. An error makes the command fail when it ends, except for a closed pipe (`| head`).
+fn write_stdout(text: impl std::fmt::Display) {
     let mut out = io::stdout().lock();
-    match write!(out, "{text}").and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            report_failure(format_args!("cannot write to standard output: {error}"))
-        }
-        _ => ExitCode::SUCCESS,
+    let error = write!(out, "{text}").and_then(|()| out.flush()).err();
+    if let Some(error) = error.filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
+        STDOUT_FAILURE
+            .get_or_init(|| report_failure(format_args!("cannot write to standard output: {error}")));
     }
+}
+
+/// Like [`write_stdout`], but returns the exit status so far.
+fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
+    write_stdout(text);
+    STDOUT_FAILURE.get().copied().unwrap_or_default()
 }
 
 /// Drops `text` if standard error cannot be written, so that the command still does its work.
@@ -281,7 +290,7 @@ fn report_failure(message: impl std::fmt::Display) -> ExitCode {
 
 /// Like [`report_failure`], but returns the exit status for a usage error.
 fn report_usage_error(message: impl std::fmt::Display) -> ExitCode {
-    report_failure(message);
+    _ = report_failure(message);
     ExitCode::from(2)
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::delegation::check_delegations;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::output::DiagnosticFormatArg;
-use crate::cli::{ConfigArgs, print_stdout};
+use crate::cli::{ConfigArgs, write_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::server::ServerConfig;
@@ -118,7 +118,7 @@ impl CheckArgs {
             text.push('\n');
         }
 
-        print_stdout(text);
+        write_stdout(text);
         exit_code
     }
 

@@ -19,7 +19,7 @@ use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
-use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, report_failure, write_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};
 use steerdns_config::server::{RemovalPolicy, ServerConfig};
@@ -163,17 +163,17 @@ impl DiffArgs {
             notes.print_header(self.format);
         }
         match self.format {
-            ImpactFormat::Text => print_stdout(change.format_text()),
-            ImpactFormat::Markdown => print_stdout(change.format_markdown()),
+            ImpactFormat::Text => write_stdout(change.format_text()),
+            ImpactFormat::Markdown => write_stdout(change.format_markdown()),
             ImpactFormat::Json => {
                 let mut json = json!(change);
                 json["summary"] = change.summary().into();
                 if let Some(notes) = &notes {
                     json["live"] = json!(notes);
                 }
-                print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
+                write_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
-        };
+        }
         let git_note = (!change.settings.is_empty()).then(|| SERVER_SETTINGS_NOTE.to_owned());
         for note in [base_note, git_note, describe_dropped_load(&old.plan, &new.plan)].into_iter().flatten() {
             print_note(&note, self.format);
@@ -441,8 +441,8 @@ fn describe_dropped_load(old: &Plan, new: &Plan) -> Option<String> {
 
 fn print_note(note: &str, format: ImpactFormat) {
     match format {
-        ImpactFormat::Text => _ = print_stdout(format!("\nnote: {note}\n")),
-        ImpactFormat::Markdown => _ = print_stdout(format!("\n**Note:** {}\n", escape_sentence(note))),
+        ImpactFormat::Text => write_stdout(format!("\nnote: {note}\n")),
+        ImpactFormat::Markdown => write_stdout(format!("\n**Note:** {}\n", escape_sentence(note))),
         ImpactFormat::Json => print_stderr_line(format_args!("steerdns: {note}")),
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::cli::support::output::ImpactFormat;
-use crate::cli::{print_stderr_line, print_stdout};
+use crate::cli::{print_stderr_line, write_stdout};
 use steerdns_core::authority::publisher::live_state::OmittedState;
 use steerdns_core::authority::snapshot::{ClusterPools, Snapshot};
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
@@ -112,7 +112,7 @@ impl LiveNotes {
             ImpactFormat::Markdown => "> - ",
         };
         let lines: Vec<String> = self.to_lines().iter().map(|line| format!("{marker}{line}\n")).collect();
-        print_stdout(lines.concat() + "\n");
+        write_stdout(lines.concat() + "\n");
     }
 
     pub(super) fn print_to_stderr(&self) {

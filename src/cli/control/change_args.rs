@@ -73,6 +73,6 @@ impl ChangeArgs {
 
     /// Prints a local `message` as if it were the server's reply.
     pub(super) fn print_message(&self, message: &str) {
-        self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
+        _ = self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
     }
 }

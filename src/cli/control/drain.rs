@@ -89,7 +89,7 @@ impl DrainArgs {
         }
 
         let reply = self.set.request_override(target, verdict)?;
-        change.print_outcome(&reply);
+        _ = change.print_outcome(&reply);
         let parameters = parse_reply::<ChangeOutcome>(&reply)?.resolved.unwrap_or_default();
 
         let resolved = parameters.target.as_deref().unwrap_or(target);

@@ -49,7 +49,7 @@ impl ReplaceArgs {
                 self.change.print_outcome(&serde_json::to_string(&status).unwrap_or_default())
             }
             ReplaceState::Unsupported => {
-                report_failure(status.outcome);
+                _ = report_failure(status.outcome);
                 ExitCode::from(EXIT_UNSUPPORTED)
             }
             ReplaceState::Failed => report_failure(status.outcome),

@@ -10,7 +10,7 @@ use std::time::Instant;
 use tokio::process::Command;
 
 use super::{CHANGE_TIMEOUT, POLL_INTERVAL};
-use crate::cli::print_stdout;
+use crate::cli::write_stdout;
 use steerdns_io::admin::explain_request::ExplainRequest;
 use steerdns_server::Server;
 
@@ -45,9 +45,9 @@ pub(crate) fn generate_access_log() -> String {
 
 pub(crate) async fn run_learn_demo(server: &Server, demo_dir: &Path) {
     match learn_and_apply(server, demo_dir).await {
-        Ok(summary) => print_stdout(summary),
-        Err(message) => print_stdout(format_args!("{message}\n")),
-    };
+        Ok(summary) => write_stdout(summary),
+        Err(message) => write_stdout(format_args!("{message}\n")),
+    }
 }
 
 /// Runs `learn` and `diff` on a copy of the configuration, and installs the new RTT table. Returns a line
@@ -81,7 +81,7 @@ async fn learn_and_apply(server: &Server, demo_dir: &Path) -> Result<String, Str
 
 /// Runs this program with `args`, and prints the command line and its output.
 async fn run_subcommand(args: &[&str]) -> Result<(), String> {
-    print_stdout(format_args!("\n$ steerdns {}\n", args.join(" ")));
+    write_stdout(format_args!("\n$ steerdns {}\n", args.join(" ")));
     let spawn_error = |error: io::Error| format!("cannot run `steerdns {}`: {error}", args[0]);
     let output = Command::new(std::env::current_exe().map_err(spawn_error)?)
         .args(args)
@@ -89,7 +89,7 @@ async fn run_subcommand(args: &[&str]) -> Result<(), String> {
         .await
         .map_err(spawn_error)?;
     let combined = [output.stderr, output.stdout].concat();
-    print_stdout(String::from_utf8_lossy(&combined));
+    write_stdout(String::from_utf8_lossy(&combined));
     if output.status.success() { Ok(()) } else { Err(format!("`steerdns {}` failed", args[0])) }
 }
 

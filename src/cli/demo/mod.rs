@@ -23,7 +23,7 @@ use self::mock_cluster::{MockNodeKey, MockNodeSet};
 use self::mock_node::MockNodeState;
 use self::viewers::Audience;
 use super::shutdown::StopSignals;
-use super::{print_stdout, report_failure};
+use super::{report_failure, write_stdout};
 use crate::cli::support::running_demos::running_demo_configs;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::Diagnostic;
@@ -103,7 +103,7 @@ impl DemoArgs {
     fn start_servers(self, config: PathBuf) -> Result<(Server, Arc<MockNodeSet>), StartError> {
         let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         if !has_ipv6 {
-            print_stdout("IPv6 is not available on this machine; the demo uses IPv4 only.\n");
+            write_stdout("IPv6 is not available on this machine; the demo uses IPv4 only.\n");
         }
 
         let start_error = |error: io::Error| format!("cannot start the mock nodes: {error}");
@@ -151,7 +151,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
     let dig = format!("dig @{host} -p {port} +noall +answer");
     let inventory = &server.snapshot_cell().load().plan.inventory;
     let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\
          Query the nameserver from another terminal:\n\
          \x20 {dig} play.live.example.com +subnet=175.139.142.0/24      # client in Kuala Lumpur -> Singapore\n\
@@ -170,11 +170,11 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
             format!(" --config {}", file.display()),
         ),
     };
-    print_stdout(format_args!("Run steerdns commands against this demo {hint}:\n"));
+    write_stdout(format_args!("Run steerdns commands against this demo {hint}:\n"));
     if let Some(program) = exe_outside_path() {
-        print_stdout(format_args!("  alias steerdns='{}'\n", program.display()));
+        write_stdout(format_args!("  alias steerdns='{}'\n", program.display()));
     }
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "\x20 steerdns status{flag}                               # service status and active alerts\n\
          \x20 steerdns explain play.live.example.com --client 175.139.142.7{flag}\n\
          \x20 steerdns explain play.live.example.com --client 177.32.10.7 --down gru{flag}   # Brazil with São Paulo down\n\
@@ -194,12 +194,12 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
     ));
 
     if let Some(player) = player.and_then(|player| player.local_addr().ok()) {
-        print_stdout(format_args!("Video player with live failover: http://{player}/\n"));
+        write_stdout(format_args!("Video player with live failover: http://{player}/\n"));
     }
     if let Some(admin) = server.admin_address() {
-        print_stdout(format_args!("Dashboard: http://{admin}/   (metrics: http://{admin}/metrics)\n"));
+        write_stdout(format_args!("Dashboard: http://{admin}/   (metrics: http://{admin}/metrics)\n"));
     }
-    print_stdout("\n");
+    write_stdout("\n");
 }
 
 /// Returns this program's path if a shell would not find it in `PATH`, as after `cargo build`.
@@ -245,7 +245,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
                 };
                 match result {
                     Ok(next) => watch = next,
-                    Err(message) => _ = print_stdout(format_args!("{message}\n")),
+                    Err(message) => write_stdout(format_args!("{message}\n")),
                 }
                 continue;
             }
@@ -264,7 +264,7 @@ async fn run_prompt(server: &Server, nodes: &MockNodeSet, audience: &Audience, d
             (Some("quit" | "exit"), None) => return,
             (None, _) => continue,
             _ => {
-                print_stdout(
+                write_stdout(
                     "Commands: `kill TARGET`, `freeze TARGET`, `revive TARGET`, `surge CLUSTER`, `calm`, `learn`, \
                      `nodes`, `quit`. TARGET is a node or cluster, such as `sin-1`.\n",
                 );
@@ -298,7 +298,7 @@ async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, s
     let keys = match find_nodes(server, target) {
         Ok(keys) => keys,
         Err(message) => {
-            print_stdout(format_args!("{message}\n"));
+            write_stdout(format_args!("{message}\n"));
             return;
         }
     };
@@ -309,12 +309,12 @@ async fn change_node_state(server: &Server, nodes: &MockNodeSet, target: &str, s
         if keys.iter().all(|node| is_in_rotation(server, node) == should_be_served) {
             let seconds = started_at.elapsed().as_secs_f64();
             let message = if should_be_served { "is back in rotation" } else { "was removed from rotation" };
-            print_stdout(format_args!("{target} {message} after {seconds:.2}s\n"));
+            write_stdout(format_args!("{target} {message} after {seconds:.2}s\n"));
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "{target}: DNS responses did not reflect the change within {}s\n",
         CHANGE_TIMEOUT.as_secs()
     ));
@@ -350,7 +350,7 @@ fn print_nodes(server: &Server) {
         for target_state in &pools.targets {
             let key = &target_state.target.spec.key;
             let cause = target_state.health.cause().map(|cause| format!("  {cause}")).unwrap_or_default();
-            print_stdout(format_args!(
+            write_stdout(format_args!(
                 "{:<5} {:<7} {:<18} {:<7} {:<8}{cause}\n",
                 cluster.key,
                 key.node,

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::CHANGE_TIMEOUT;
 use super::viewers::{Audience, GROWTH_TIME, Surge};
-use crate::cli::print_stdout;
+use crate::cli::write_stdout;
 use steerdns_core::topology::cluster::{Cluster, Inventory};
 use steerdns_server::Server;
 
@@ -28,7 +28,7 @@ pub(super) fn end_surge<'a>(server: &'a Server, audience: &Audience) -> Result<W
     }
 
     audience.subnets().iter_mut().for_each(|subnet| subnet.surge = None);
-    print_stdout("the audience is back to normal; most moved viewers return within a minute\n");
+    write_stdout("the audience is back to normal; most moved viewers return within a minute\n");
     Ok(Box::pin(watch_return(server)))
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn start_surge<'a>(
     let factor = multiply_viewers(audience, cluster, SURGE_LOAD * capacity as f64)
         .ok_or_else(|| format!("cluster {key} has no viewers to multiply"))?;
     let viewers = factor * audience.count_viewers(cluster);
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "{key}: the audience grows {factor}-fold in {}s, to {viewers:.0} viewers for a capacity of {capacity}\n",
         GROWTH_TIME.as_secs()
     ));
@@ -78,13 +78,13 @@ async fn watch_surge(audience: &Audience, inventory: &Inventory, key: &str, hold
         let previous = std::mem::take(&mut overloaded);
         for cluster in inventory.clusters.iter().filter(|cluster| is_overloaded(audience, cluster)) {
             if !previous.contains(&&cluster.key) {
-                print_stdout(format_args!("{} is overloaded after {}s\n", cluster.key, elapsed.as_secs()));
+                write_stdout(format_args!("{} is overloaded after {}s\n", cluster.key, elapsed.as_secs()));
             }
             overloaded.push(&cluster.key);
             min_time = elapsed + hold_time;
         }
         if overloaded.is_empty() && !previous.is_empty() {
-            print_stdout(format_args!("no cluster is overloaded after {}s\n", elapsed.as_secs()));
+            write_stdout(format_args!("no cluster is overloaded after {}s\n", elapsed.as_secs()));
         }
 
         let current = describe_destinations(audience, inventory);
@@ -95,7 +95,7 @@ async fn watch_surge(audience: &Audience, inventory: &Inventory, key: &str, hold
     }
 
     let state = if changed_at.elapsed() < QUIET_TIME { "is still moving, and is now" } else { "has settled" };
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "the audience of {key} {state} in {destinations}; type `calm` to end the surge\n"
     ));
 }
@@ -105,7 +105,7 @@ async fn watch_return(server: &Server) {
     while !server.snapshot_cell().load().rank_adjustments.shed_shares.is_empty() {
         sleep(POLL_INTERVAL).await;
     }
-    print_stdout(format_args!(
+    write_stdout(format_args!(
         "all viewers get their usual cluster after {}s\n",
         started_at.elapsed().as_secs()
     ));

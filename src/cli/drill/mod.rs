@@ -17,7 +17,7 @@ use serde_json::json;
 
 use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
-use super::{print_stderr_line, print_stdout, report_failure, report_usage_error};
+use super::{print_stderr_line, report_failure, report_usage_error, write_stdout};
 use crate::cli::analyze::answer_weights::AnswerWeights;
 use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
@@ -106,7 +106,7 @@ impl DrillArgs {
     /// Returns exit status 2 for a usage error.
     pub(super) fn run(self) -> ExitCode {
         let failure = |message: String| {
-            report_failure(&message);
+            _ = report_failure(&message);
             DrillRunOutcome { faults: vec![message], ..DrillRunOutcome::default() }
         };
         let period = match self.scheduled.prepare(self.real.is_requested()) {
@@ -216,7 +216,7 @@ impl DrillArgs {
         }
         if self.format == ImpactFormat::Json {
             let json = impacts_to_json(impacts, notes);
-            print_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n");
+            write_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n");
             return;
         }
         let mut text = String::new();
@@ -235,7 +235,7 @@ impl DrillArgs {
         if notes.is_none() {
             text += &format!("\n{OFFLINE_NOTE}\n");
         }
-        print_stdout(text);
+        write_stdout(text);
     }
 
     fn threshold_violations(&self, impact: &ImpactReport) -> Vec<String> {

@@ -15,7 +15,7 @@ use crate::cli::shutdown::StopSignals;
 use crate::cli::support::control_client::{ControlClient, request_json};
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::ImpactFormat;
-use crate::cli::{print_stderr, print_stderr_line, print_stdout};
+use crate::cli::{print_stderr, print_stderr_line, write_stdout};
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
@@ -76,7 +76,7 @@ impl LiveDrillArgs {
             dry: true,
         };
         let report = crate::cli::block_on(self.execute_drill(&socket, request))??;
-        print_stdout(match format {
+        write_stdout(match format {
             ImpactFormat::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
             ImpactFormat::Text | ImpactFormat::Markdown => report.to_text(),
         });

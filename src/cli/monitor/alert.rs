@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::cli::support::output::{OutputFormat, format_full_diagnostics};
-use crate::cli::{ConfigArgs, print_stderr_line, print_stdout, report_failure};
+use crate::cli::{ConfigArgs, print_stderr_line, report_failure, write_stdout};
 use steerdns_config::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
 use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
@@ -93,7 +93,7 @@ impl AlertTestArgs {
             for notifier in NotifyDestination::for_receiver(receiver, &alert_server_name(&server)) {
                 let failure = crate::cli::block_on(send_test_alert(&notifier))?;
                 all_accepted &= failure.is_none();
-                print_stdout(format_test_result(&notifier, failure, self.format));
+                write_stdout(format_test_result(&notifier, failure, self.format));
             }
         }
 

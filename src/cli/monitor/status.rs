@@ -48,7 +48,7 @@ impl StatusArgs {
         let parsed = reply.and_then(|reply| Ok((parse_reply::<status::ServerStatus>(&reply)?, reply)));
         let state =
             parsed.as_ref().map_or(PluginState::Unknown, |(status, _)| PluginState::from_status(status));
-        match parsed {
+        _ = match parsed {
             Ok((status, _)) if is_one_line => {
                 let unready = status.describe_unreadiness().map(|line| format!(". {line}"));
                 print_stdout(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::cli::support::output::DiagnosticFormatArg;
-use crate::cli::{print_stderr, print_stdout, report_failure};
+use crate::cli::{print_stderr, print_stdout, report_failure, write_stdout};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::FileSystem;
@@ -94,7 +94,7 @@ impl ImportArgs {
             match import_config(self.source, &self.files, disk, &options) {
                 Ok(imported) => imported,
                 Err(diagnostics) => {
-                    print_stdout(self.format_diagnostics(&diagnostics));
+                    write_stdout(self.format_diagnostics(&diagnostics));
                     return report_failure(
                         "import failed because the source files have errors; no files were written",
                     );
@@ -130,13 +130,13 @@ impl ImportArgs {
                 ))
             }
             Ok(_) => {
-                let status = print_stdout(text);
+                write_stdout(text);
                 // Programs read these formats, and expect only diagnostics on standard output.
                 print_stderr(summary);
-                status
+                ExitCode::SUCCESS
             }
             Err(diagnostics) => {
-                print_stdout(text + &self.format_diagnostics(diagnostics));
+                write_stdout(text + &self.format_diagnostics(diagnostics));
                 report_failure("the generated configuration has errors; fix them and run `steerdns check`")
             }
         }

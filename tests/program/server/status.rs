@@ -346,6 +346,22 @@ fn a_closed_stdout_pipe_does_not_make_commands_panic() {
 }
 
 #[test]
+fn a_command_fails_if_its_output_cannot_be_written() {
+    let fixture = ServerFixture::new();
+    let server = fixture.start_warm_server();
+    let directory = server.config.parent().unwrap().to_str().unwrap();
+    for args in [&["status"][..], &["check"], &["drill"], &["diff", directory, directory]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
+        command.args(args).arg("--config").arg(&server.config);
+        let output = command.stdout(std::fs::File::create("/dev/full").unwrap()).output().unwrap();
+
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{args:?}: {message}");
+        assert_eq!(message.matches("cannot write to standard output").count(), 1, "{args:?}: {message}");
+    }
+}
+
+#[test]
 fn status_check_exits_like_a_monitoring_plugin() {
     let mut fixture = ServerFixture::new();
     let config = fixture.config_path();
