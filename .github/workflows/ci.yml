@@ -16,7 +16,8 @@ jobs:
     timeout-minutes: 300
     # The checks install Debian's servers as root, and create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      # The oldest supported Rust: `rust-version` in Cargo.toml.
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -58,18 +59,9 @@ jobs:
           path: target/release-files
           if-no-files-found: error
 
-  msrv:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: ./check msrv
-
   publish:
     if: github.ref_type == 'tag'
-    needs: [check, msrv]
+    needs: check
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -8,7 +8,7 @@
 # `with-git` adds git, ssh and a shell, for loading zones from Git and for `exec` health checks. `ci` runs the jobs in packaging/ci.
 
 # On Alpine, Rust links binaries statically.
-FROM rust:1.95-alpine AS build
+FROM rust:1.100-alpine AS build
 RUN apk add --no-cache git musl-dev
 WORKDIR /src
 COPY . .

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -17,6 +16,7 @@ use rustls::sign::CertifiedKey;
 use steerdns_config::text::file_kind::explain_parse_failure;
 use steerdns_core::base::cert_expiry;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::base::tls_client::crypto_provider;
 
 /// The current TLS certificate and the files that it is loaded from.
 #[derive(derive_more::Debug)]
@@ -105,13 +105,13 @@ impl CertResolver {
     /// The configuration uses this certificate and offers the ALPN `protocols`.
     pub fn build_server_config(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<ServerConfig, String> {
         let stringify = |error: rustls::Error| error.to_string();
-        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(crypto_provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(stringify)?;
         let resolver = Arc::clone(self) as Arc<dyn ResolvesServerCert>;
         let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         // With session tickets, clients hold the session state, so resumption takes no memory here.
-        config.ticketer = ring::Ticketer::new().map_err(stringify)?;
+        config.ticketer = rustls::crypto::ring::Ticketer::new().map_err(stringify)?;
         Ok(config)
     }
 }
@@ -155,7 +155,7 @@ fn parse_certified_key(
         return Err(file_error(certificate, &"no PEM certificate found"));
     }
     let private = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|error| file_error(key, &error))?;
-    CertifiedKey::from_der(chain, private, &ring::default_provider()).map_err(|error| match error {
+    CertifiedKey::from_der(chain, private, &crypto_provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             format!("private key `{}` does not match certificate `{}`", key.display(), certificate.display())
         }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::web::spawn_tcp_server;
 use rcgen::{CertificateParams, CertifiedKey, KeyPair, date_time_ymd, generate_simple_self_signed};
+use steerdns_core::base::tls_client::crypto_provider;
 use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion, RtmpCheck,
 };
@@ -29,8 +30,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
-use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
 /// The `timeout` of the health checks.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(400);
@@ -496,7 +497,7 @@ async fn rtmp_failures_are_reported() {
 async fn spawn_https_server(certificate: CertifiedKey<KeyPair>) -> (SocketAddr, Arc<[u8]>) {
     let roots = certificate.cert.pem().into_bytes().into();
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

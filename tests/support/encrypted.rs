@@ -4,12 +4,12 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{
     ClientConfig, ClientConnection, DEFAULT_VERSIONS, RootCertStore, StreamOwned, SupportedProtocolVersion,
 };
+use steerdns_core::base::tls_client::crypto_provider;
 
 use super::fixture::ServerFixture;
 use super::message::with_length_prefix;
@@ -70,7 +70,7 @@ impl EncryptedClient {
         versions: &[&'static SupportedProtocolVersion],
         protocols: &[&str],
     ) -> ClientConfig {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(crypto_provider());
         let builder = builder.with_protocol_versions(versions).unwrap();
         let mut config = builder.with_root_certificates(self.roots.clone()).with_no_client_auth();
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();

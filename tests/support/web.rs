@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, CertifiedKey, KeyPair};
+use steerdns_core::base::tls_client::crypto_provider;
 use steerdns_core::health::check::{
     CheckKind, CheckSecrets, CheckTlsConfig, HealthCheck, HttpCheck, HttpMethod, HttpVersion,
 };
@@ -27,8 +28,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::probing::{LONG_TIMEOUT, TIMEOUT_SLACK};
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
-use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
 /// Builds the spec for a check of `kind` at `address`. It has the defaults of clusters.toml, except that the
 /// deadline is not extended after connecting.
@@ -158,7 +159,7 @@ pub(crate) fn root_pem(certificate: &CertifiedKey<KeyPair>) -> Arc<[u8]> {
 /// Builds a TLS acceptor with this certificate and these ALPN protocols (RFC 7301).
 pub(crate) fn tls_acceptor(certificate: &CertifiedKey<KeyPair>, protocols: &[&str]) -> TlsAcceptor {
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

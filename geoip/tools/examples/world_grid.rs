@@ -63,7 +63,7 @@ fn row_countries<'a>(shapes: &[(&'a str, Vec<PolygonRing>)], row: usize) -> Vec<
             longitudes.sort_by(f64::total_cmp);
             // The row is inside the ring from the first crossing to the second, from the third to the fourth,
             // and so on.
-            for inside in longitudes.chunks_exact(2) {
+            for inside in longitudes.as_chunks::<2>().0 {
                 let [first, end] =
                     [inside[0], inside[1]].map(|lon| ((lon + 180.0) / step - 0.5).ceil() as i64);
                 for point in first..end {

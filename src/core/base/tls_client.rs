@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -41,12 +41,17 @@ impl<'r> ServerTrust<'r> {
     }
 }
 
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but DNSSEC already needs it")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 /// Builds a configuration for TLS 1.2 and 1.3. Fails if the roots are invalid.
 pub fn client_config(
     trust: ServerTrust<'_>,
     identity: Option<&ClientIdentity>,
 ) -> Result<ClientConfig, String> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let roots = match trust {
         ServerTrust::Any => None,
         ServerTrust::BuiltInRoots => Some(TrustedRoots::load_built_in()),
@@ -82,7 +87,7 @@ impl ChainVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> bool {
-        let (TrustedRoots { anchors, listed }, provider) = (&self.0, ring::default_provider());
+        let (TrustedRoots { anchors, listed }, provider) = (&self.0, crypto_provider());
         let algorithms = provider.signature_verification_algorithms.all;
         listed.iter().any(|listed| **listed == **leaf)
             || ParsedCertificate::try_from(leaf).is_ok_and(|leaf| {

@@ -57,8 +57,8 @@ impl<'s> AddressSet<'s> {
     /// Returns whether `address`, which must be of the same family, is in the set.
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
         match address {
-            IpAddr::V4(v4) => self.bytes.chunks_exact(4).any(|entry| entry == v4.octets()),
-            IpAddr::V6(v6) => self.bytes.chunks_exact(16).any(|entry| entry == v6.octets()),
+            IpAddr::V4(v4) => self.bytes.as_chunks().0.contains(&v4.octets()),
+            IpAddr::V6(v6) => self.bytes.as_chunks().0.contains(&v6.octets()),
         }
     }
 

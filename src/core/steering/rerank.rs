@@ -337,7 +337,7 @@ mod tests {
                 changes.push(second);
             }
         }
-        let away: Vec<u64> = changes.chunks_exact(2).map(|pair| pair[1] - pair[0]).collect();
+        let away: Vec<u64> = changes.as_chunks().0.iter().map(|[left, back]| back - left).collect();
         assert_eq!(away[..5], [301, 601, 1201, 2401, 3601], "5, 10, 20, 40 minutes, and then an hour");
         assert!(away[5..].iter().all(|seconds| *seconds == 3601), "{away:?}");
     }
@@ -346,7 +346,7 @@ mod tests {
     fn hour_without_flap_resets_backoff() {
         let rise = |second| if second % 6000 < 60 { 50.0 } else { 0.0 };
         let changes = simulate_penalty(&mut PathPenalty::default(), Instant::now(), 0..18_000, rise);
-        assert_eq!(changes.chunks_exact(2).map(|pair| pair[1].0 - pair[0].0).collect::<Vec<_>>(), [330; 3]);
+        assert_eq!(changes.as_chunks().0.iter().map(|[a, b]| b.0 - a.0).collect::<Vec<_>>(), [330; 3]);
     }
 
     #[test]

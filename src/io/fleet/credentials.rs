@@ -257,7 +257,7 @@ impl FleetCredentials {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from(self.authority.0.clone())).map_err(stringify)?;
         let roots = Arc::new(roots);
-        let crypto = Arc::new(provider::default_provider());
+        let crypto = steerdns_core::base::tls_client::crypto_provider();
         let chain = || vec![CertificateDer::from(self.certificate.0.clone())];
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&crypto));
         let verifier = verifier.build().map_err(|error| error.to_string())?;
@@ -381,7 +381,7 @@ fn is_within_validity(certificate: &Base64Bytes) -> bool {
 fn expiry_date() -> (i32, u8, u8) {
     let now = Timestamp::now();
     let time = now.saturating_add(CERT_VALIDITY - Duration::from_secs(SECS_PER_DAY)).unwrap_or(now);
-    let date = time.to_zoned(jiff::tz::TimeZone::UTC).date();
+    let date = jiff::tz::Offset::UTC.to_datetime(time).date();
     (i32::from(date.year()), date.month().unsigned_abs(), date.day().unsigned_abs())
 }
 

@@ -205,7 +205,7 @@ fn build_echo_request(address: IpAddr, token: EchoToken) -> [u8; ECHO_LEN] {
 
 /// Computes the Internet checksum (RFC 1071).
 fn internet_checksum(bytes: &[u8; ECHO_LEN]) -> u16 {
-    let words = bytes.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
+    let words = bytes.as_chunks().0.iter().map(|word| u32::from(u16::from_be_bytes(*word)));
     let sum: u32 = words.sum();
     let folded = (sum & 0xFFFF) + (sum >> 16);
     !((folded & 0xFFFF) + (folded >> 16)) as u16

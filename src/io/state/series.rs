@@ -138,7 +138,7 @@ fn encode_records(store: &SeriesStore, revision: u64) -> Vec<u8> {
     };
     for bucket in store.buckets_since(revision) {
         if names.replace(&bucket.sample.names) != Some(&bucket.sample.names) {
-            let lines = bucket.sample.names.iter().flat_map(|name| name.bytes().chain([b'\n']));
+            let lines = bucket.sample.names.iter().flat_map(|name| name.bytes().chain(*b"\n"));
             put_record([NAMES_TAG].into_iter().chain(lines).collect());
         }
         put_record(encode_bucket(bucket));

@@ -114,7 +114,8 @@ impl ObservedServer {
                 timestamp: format_rfc3339(Duration::from_millis(self.now_ms())),
                 has_operate_token: false,
             });
-            let (_, list) = html.0.split_once("<ol class=\"events\">").unwrap();
+            let html = html.into_string();
+            let (_, list) = html.split_once("<ol class=\"events\">").unwrap();
             rows.extend(list.split_once("</ol>").unwrap().0.split("<li>").skip(1).map(str::to_owned));
             if !list.contains("older-events") {
                 break;

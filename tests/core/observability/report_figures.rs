@@ -234,7 +234,8 @@ impl<'d> ObservedServer<'d> {
             }
             let (mut to, mut gets) = (None, if self.buffer[3] & 15 == 2 { "servfail" } else { "answered" });
             // An A record with a compressed name has 16 bytes, of which the last four are the address.
-            for record in self.buffer[ANSWER_OFFSET..].chunks_exact(16).take(self.buffer[7].into()) {
+            for record in self.buffer[ANSWER_OFFSET..].as_chunks::<16>().0.iter().take(self.buffer[7].into())
+            {
                 assert_eq!(record[12..15], [192, 0, 2]);
                 let (cluster, node) = parse_node(record[15]);
                 (to, second.is_served[cluster][node]) = (Some(cluster), true);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rcgen::generate_simple_self_signed;
+use steerdns_core::base::tls_client::crypto_provider;
 use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, DnsCheck, DnsCheckTransport, ExecCheck, HttpCheck, RtmpCheck, SrtRejectPolicy,
 };
@@ -15,8 +16,8 @@ use steerdns_core::health::probe_details::ProbeDetail;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
-use tokio_rustls::rustls::{ServerConfig, crypto::ring};
 
 use crate::support::nginx;
 use crate::support::peers::{PeerKind, PeerServer, ZoneText};
@@ -124,7 +125,7 @@ async fn probes_classify_all_nginx_responses() {
 pub(crate) async fn start_tls_proxy(upstream: SocketAddr) -> (SocketAddr, Arc<[u8]>) {
     let certificate = generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
     let key = PrivateKeyDer::try_from(certificate.signing_key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

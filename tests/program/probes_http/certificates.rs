@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, KeyPair};
+use steerdns_core::base::tls_client::crypto_provider;
 use steerdns_core::health::check::{CheckKind, CheckTlsConfig};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::ring;
@@ -66,7 +67,7 @@ async fn spawn_https_server(
 ) -> SocketAddr {
     let key = ring::sign::any_supported_type(&PrivateKeyDer::try_from(key.serialize_der()).unwrap()).unwrap();
     let certified = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.to_vec().into()], key));
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[version])
         .unwrap()
         .with_no_client_auth()

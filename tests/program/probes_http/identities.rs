@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
+use steerdns_core::base::tls_client::crypto_provider;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use crate::support::checks::{CheckCase, wait_for_cases, write_cases};
 use crate::support::fixture::ServerFixture;
@@ -46,7 +47,7 @@ fn write_client_cert(fixture: &ServerFixture, client: &CertifiedKey<KeyPair>) {
 
 /// Returns a TLS acceptor that requires the certificate `client`.
 fn mtls_acceptor(client: &CertifiedKey<KeyPair>) -> TlsAcceptor {
-    let (provider, server_cert) = (Arc::new(ring::default_provider()), generate_certificate(30));
+    let (provider, server_cert) = (crypto_provider(), generate_certificate(30));
     let mut roots = RootCertStore::empty();
     roots.add(client.cert.der().clone()).unwrap();
     let verifier =

@@ -86,8 +86,7 @@ pub(super) fn parse_svcb(fields: &mut RdataCursor<'_>, out: &mut Vec<u8>) -> Res
     }
 
     let listed = params.get(&MANDATORY).map_or(&[][..], Vec::as_slice);
-    for pair in listed.chunks_exact(2) {
-        let key = u16::from_be_bytes([pair[0], pair[1]]);
+    for key in listed.as_chunks().0.iter().copied().map(u16::from_be_bytes) {
         if !params.contains_key(&key) {
             let message = format!(
                 "`mandatory` lists `{}`, which is missing from the record",
@@ -212,8 +211,7 @@ fn encode_param_value(key: u16, unescaped: &[u8]) -> Option<Vec<u8>> {
 fn is_valid_param_value(key: u16, wire: &[u8]) -> bool {
     match key {
         MANDATORY => {
-            let keys: Vec<u16> =
-                wire.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
+            let keys: Vec<u16> = wire.as_chunks().0.iter().copied().map(u16::from_be_bytes).collect();
             !keys.is_empty()
                 && wire.len().is_multiple_of(2)
                 && keys[0] != MANDATORY

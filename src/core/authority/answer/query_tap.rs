@@ -67,13 +67,13 @@ impl TapSampling {
     /// Allows `lines` more lines, up to a total of `burst`.
     pub fn refill_log_budget(&self, lines: u32, burst: u32) {
         let refill = |remaining: u32| Some(remaining.saturating_add(lines).min(burst));
-        let _ = self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
+        let _ = self.log_budget.try_update(Ordering::Relaxed, Ordering::Relaxed, refill);
     }
 
     /// Returns `false` if the budget is exhausted, in which case the query must not be logged.
     fn try_take_log_line(&self) -> bool {
         let decrement = |remaining: u32| remaining.checked_sub(1);
-        self.log_budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
+        self.log_budget.try_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
     }
 }
 

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use jiff::tz::Offset;
 
 use super::key::{DnssecAlgorithm, DnssecKey, DsDigest, PRIVATE_KEY_LEN, PublicKey};
 use crate::dns::wire::name::Name;
@@ -193,14 +193,14 @@ pub fn parse_private_key_file(text: &str, public: PublicKey) -> Result<(DnssecKe
             // BIND adds a readable form in parentheses to some times.
             let token = value.split_whitespace().next().unwrap_or_default();
             let time =
-                DateTime::strptime("%Y%m%d%H%M%S", token).and_then(|time| time.to_zoned(TimeZone::UTC));
+                DateTime::strptime("%Y%m%d%H%M%S", token).and_then(|time| Offset::UTC.to_timestamp(time));
             let time = time.map_err(|_| {
                 format!(
                     "has an invalid `{name}` timestamp `{}` (expected a value such as 20261231235959)",
                     token.escape_default()
                 )
             })?;
-            *field = Some(time.timestamp().as_second().max(0).cast_unsigned());
+            *field = Some(time.as_second().max(0).cast_unsigned());
         }
     }
 

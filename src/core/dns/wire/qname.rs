@@ -130,8 +130,8 @@ impl QueryName {
 
     /// Writes the wire format to `out` and returns the written bytes.
     pub(crate) fn write_to<'o>(&self, out: &'o mut NameBuffer) -> &'o [u8] {
-        for (chunk, word) in out.chunks_exact_mut(8).zip(self.words()) {
-            chunk.copy_from_slice(&word.to_le_bytes());
+        for (chunk, word) in out.as_chunks_mut().0.iter_mut().zip(self.words()) {
+            *chunk = word.to_le_bytes();
         }
         &out[..self.len]
     }

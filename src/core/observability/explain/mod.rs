@@ -369,12 +369,8 @@ fn describe_scope(
 
 pub(crate) fn parse_packed_addresses(bytes: &[u8], family: IpFamily) -> Vec<IpAddr> {
     match family {
-        IpFamily::V4 => {
-            bytes.chunks_exact(4).filter_map(|v4| Some(IpAddr::from(*v4.first_chunk::<4>()?))).collect()
-        }
-        IpFamily::V6 => {
-            bytes.chunks_exact(16).filter_map(|v6| Some(IpAddr::from(*v6.first_chunk::<16>()?))).collect()
-        }
+        IpFamily::V4 => bytes.as_chunks::<4>().0.iter().copied().map(IpAddr::from).collect(),
+        IpFamily::V6 => bytes.as_chunks::<16>().0.iter().copied().map(IpAddr::from).collect(),
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn decode_frames(
     let (codes, rest) =
         decompressed.split_first().and_then(|(&n, rest)| rest.split_at_checked(usize::from(n) * 2))?;
     let mut locations = vec![GeoLocation::default()];
-    for code in codes.chunks_exact(2) {
+    for code in codes.as_chunks::<2>().0 {
         let country = Country::parse(std::str::from_utf8(code).ok()?);
         locations.push(GeoLocation {
             country,

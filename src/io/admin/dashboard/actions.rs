@@ -15,7 +15,7 @@
 pub(crate) mod effect;
 pub(crate) mod form;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::DashboardData;
 use crate::admin::override_preview::OverrideAction;
@@ -27,7 +27,7 @@ pub(crate) const ACTION_PATH: &str = "/action";
 
 /// Renders a "Read-only" label if no token may make changes, or else the "Forget token" button, which
 /// `actions.js` handles.
-pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
+pub(super) fn render_header_actions(data: &DashboardData) -> Html {
     html! {
         @if data.has_operate_token {
             button #forget-token .secondary.compact type="button" data-keep hidden { "Forget token" }
@@ -37,20 +37,16 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Markup {
     }
 }
 
-pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
+pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Html {
     render_target_actions(data, &cluster.cluster, cluster.state, cluster.held_back_s.is_some())
 }
 
-pub(super) fn render_node_actions(
-    data: &DashboardData,
-    cluster: &ClusterStatus,
-    node: &NodeStatus,
-) -> Markup {
+pub(super) fn render_node_actions(data: &DashboardData, cluster: &ClusterStatus, node: &NodeStatus) -> Html {
     render_target_actions(data, &format!("{}/{}", cluster.cluster, node.node), node.state, false)
 }
 
 /// Renders nothing if no token may make changes.
-pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Markup {
+pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Html {
     let start = entry.begins.as_deref().unwrap_or("now");
     html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
 }
@@ -62,7 +58,7 @@ fn render_target_actions(
     target: &str,
     state: DisplayState,
     awaits_failback: bool,
-) -> Markup {
+) -> Html {
     let has_override = data.status.overrides.iter().any(|entry| entry.target == target);
     let can_drain = !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused);
     html! {
@@ -74,7 +70,7 @@ fn render_target_actions(
     }
 }
 
-fn render_link(action: OverrideAction, label: &str, target: &str, start: Option<&str>) -> Markup {
+fn render_link(action: OverrideAction, label: &str, target: &str, start: Option<&str>) -> Html {
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.append_pair("action", action.keyword()).append_pair("target", target);
     let query = query.extend_pairs(start.map(|start| ("at", start))).finish();

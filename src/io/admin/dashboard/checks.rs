@@ -1,6 +1,6 @@
 //! Renders the health check results of one node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_duration, render_message};
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -40,7 +40,7 @@ fn group_by_problem<'t>(targets: &[&'t TargetStatus]) -> Vec<Vec<&'t TargetStatu
 }
 
 /// `targets` has one status for each combination of the node's addresses and health checks.
-pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Markup {
+pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Html {
     let problems = group_by_problem(targets);
     let address_count = distinct_values(targets, |target| &target.address).len();
     let healthy_secs = targets.iter().map(|target| target.health.age_s).min().unwrap_or(0);

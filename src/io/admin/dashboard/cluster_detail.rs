@@ -1,6 +1,6 @@
 //! Renders the detail view of one cluster: its state, traffic, problems, nodes, graphs, events and overrides.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::clusters::render_unused_reason;
 use super::format::{format_count, format_percent, render_message};
@@ -15,7 +15,7 @@ use steerdns_core::observability::status::ClusterStatus;
 const MAX_NAMED_SOURCES: usize = 10;
 
 /// Renders an error if there is no cluster `name`, which happens when a reload removes it.
-pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup {
+pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
     let summary = &data.status.account;
     html! {
         nav.trail #trail aria-label="Breadcrumb" {
@@ -47,7 +47,7 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Markup 
     }
 }
 
-fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
+fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
     let params = &data.params;
     let count = cluster.count_nodes();
     let mut sources = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_count, format_number, render_message};
 use super::health::{ClusterUtilization, HealthBadge, HealthCategory};
@@ -81,7 +81,7 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
     rows
 }
 
-pub(super) fn render_clusters(data: &DashboardData) -> Markup {
+pub(super) fn render_clusters(data: &DashboardData) -> Html {
     let status = &data.status;
     let params = &data.params;
     let rows = select_clusters(status, params);
@@ -112,7 +112,7 @@ pub(super) fn render_clusters(data: &DashboardData) -> Markup {
 }
 
 /// Renders the table of the clusters in `rows`. A second line explains a cluster's problems, if it has any.
-fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
+fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     let clusters = || rows.iter().map(|row| row.cluster);
     let loads = clusters()
         .map(|cluster| ClusterUtilization::from_cluster(cluster).map(render_load).unwrap_or_default());
@@ -164,7 +164,7 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Markup {
 
 /// Returns the notes below a cluster's row: the nodes that match the search or else those with problems,
 /// which clusters took over its traffic, and why it has no clients although it is up.
-fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
+fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
     let cluster = row.cluster;
     let params = &data.params;
     let mut notes = Vec::new();
@@ -188,7 +188,7 @@ fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Markup> {
 
 /// Renders the first few `nodes`, such as `sin-1, sin-2 down (connect: refused)`. Groups consecutive nodes
 /// with the same state and error.
-fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
+fn render_node_summary(nodes: &[NodeRow]) -> Option<Html> {
     let named = &nodes[..nodes.len().min(MAX_NAMED)];
     let groups = named.chunk_by(|a, b| a.badge.label == b.badge.label && a.cause() == b.cause());
     let summary = html! {
@@ -204,7 +204,7 @@ fn render_node_summary(nodes: &[NodeRow]) -> Option<Markup> {
 
 /// Renders why a cluster gets no clients of the map's service. Returns `None` if it has clients, or is not
 /// up, which is explanation enough.
-pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus) -> Option<Markup> {
+pub(super) fn render_unused_reason(data: &DashboardData, cluster: &ClusterStatus) -> Option<Html> {
     let served =
         data.map.as_ref().ok()?.clusters.iter().find(|served| *served.cluster == *cluster.cluster)?;
     // A cluster with a tiny share of the address space can still get many queries.

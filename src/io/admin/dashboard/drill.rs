@@ -1,6 +1,6 @@
 //! Renders the dashboard section for the latest drill.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_duration, render_command, render_message};
 use super::render_heading;
@@ -9,7 +9,7 @@ use crate::admin::responses::{DrillState, DrillStatus};
 /// The maximum number of addresses that are listed.
 const MAX_ADDRESSES: usize = 20;
 
-pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Markup {
+pub(super) fn render_drill(drill: Option<&DrillStatus>) -> Html {
     let format_seconds =
         |seconds: Option<f64>| seconds.map_or("pending".into(), |seconds| format!("{seconds:.1} s"));
     html! {

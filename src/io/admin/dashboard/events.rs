@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ pub fn strip_digits(cause: &str) -> String {
 
 /// Renders one page of events, newest first, for the whole server or for `cluster`. Omits minor health
 /// changes.
-pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_events(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let buffered = collect_buffered_events(data);
     let buffered_since_ms = data.events.first().map_or(u64::MAX, event_time_ms);
     let stored = stored_events(data).filter(|event| {

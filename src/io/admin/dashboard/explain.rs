@@ -1,12 +1,12 @@
 //! Renders the dashboard's explain section: the answer that a client gets, with all reasons.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{render_command, render_message, strip_trailing_dot};
 use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster};
 
-pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Markup {
+pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Html {
     let example = services.first().copied().unwrap_or_default();
     html! {
         (render_heading("Query lookup", ""))
@@ -28,7 +28,7 @@ fn non_empty(text: &str) -> Option<&str> {
 pub(super) fn render_explanation(
     explanation: Option<&Result<AnswerExplanation, String>>,
     params: &DashboardParams,
-) -> Markup {
+) -> Html {
     match explanation {
         None => html! {},
         Some(Err(message)) => html! { p.refused { (render_message(message)) } },
@@ -43,7 +43,7 @@ pub(super) fn render_explanation(
 }
 
 /// Renders which cluster and addresses a client gets and why.
-fn render_answer(explanation: &AnswerExplanation) -> Markup {
+fn render_answer(explanation: &AnswerExplanation) -> Html {
     let reason = explanation.reason;
     html! {
         p.answer {
@@ -97,7 +97,7 @@ fn describe_reason(explanation: &AnswerExplanation) -> &'static str {
 
 /// Renders the client, its location, the matching rule, the basis of the RTTs, the client's slot, the ECS scope
 /// and the TTL.
-fn render_details(explanation: &AnswerExplanation) -> Markup {
+fn render_details(explanation: &AnswerExplanation) -> Html {
     html! {
         dl {
             dt { "Client" } dd { (explanation.client) }
@@ -124,7 +124,7 @@ const MAX_RANKED: usize = 20;
 const MAX_LISTED_NODES: usize = 6;
 
 /// Renders the clusters in a client's order of preference, with the reasons why any are unavailable.
-fn render_ranked_list(explanation: &AnswerExplanation) -> Markup {
+fn render_ranked_list(explanation: &AnswerExplanation) -> Html {
     let entries = &explanation.list;
     let chosen = entries.iter().position(|entry| is_chosen(entry, explanation)).unwrap_or(0);
     let (first, rest) = entries.split_at(entries.len().min(chosen + 1 + RUNNERS_UP));
@@ -148,7 +148,7 @@ fn is_chosen(entry: &ExplainedCluster, explanation: &AnswerExplanation) -> bool 
 }
 
 /// Highlights the cluster that `explanation` says was chosen.
-fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExplanation) -> Markup {
+fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExplanation) -> Html {
     html! {
             @for entry in entries {
                 @let pool_status = display_status(entry);

@@ -1,6 +1,6 @@
 //! Renders the dashboard section for the fleet's nameservers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_count, format_duration, render_message};
 use super::{render_heading, render_state};
@@ -8,7 +8,7 @@ use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
 /// Unreachable nameservers come first.
-pub(super) fn render_fleet(fleet: &FleetStatus) -> Markup {
+pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
     let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
     servers.sort_by_key(|(_, server)| server.heard);
     let has_regions = fleet.servers.iter().any(|server| !server.region.is_empty());

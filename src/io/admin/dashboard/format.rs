@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use steerdns_core::base::text::format_time_span;
@@ -13,13 +13,13 @@ pub(super) fn json_str(value: &Value) -> &str {
 }
 
 /// Renders a shell command. It wraps only at spaces, never inside a flag such as `--duration`.
-pub(super) fn render_command(line: &str) -> Markup {
+pub(super) fn render_command(line: &str) -> Html {
     html! { code { @for (index, arg) in line.split(' ').enumerate() { @if index > 0 { " " } span.word { (arg) } } } }
 }
 
 /// Renders a message that was written for a terminal, showing text between backticks as code. A backtick
 /// without a partner is left as it is.
-pub(super) fn render_message(message: &str) -> Markup {
+pub(super) fn render_message(message: &str) -> Html {
     let parts: Vec<&str> = message.split('`').collect();
     html! {
         @for (index, part) in parts.iter().enumerate() {

@@ -15,7 +15,7 @@ mod timeline;
 use std::sync::Arc;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) use self::marks::is_override_of;
 pub(super) use self::timeline::{render_cluster_timeline, render_node_timeline};
@@ -114,7 +114,7 @@ impl RecordedData {
     }
 }
 
-pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let view = &data.recorded.series;
     let axis = TimeAxis::from_view(view);
     let selected = GraphPeriod::from_params(&data.params);

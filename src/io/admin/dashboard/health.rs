@@ -1,6 +1,6 @@
 //! Decides how the dashboard labels, sorts and filters a cluster or node, from its health and its load.
 
-use maud::Markup;
+use maud::Html;
 
 use super::format::format_percent;
 use super::render_state;
@@ -95,7 +95,7 @@ impl HealthBadge {
         }
     }
 
-    pub(super) fn to_markup(self) -> Markup {
+    pub(super) fn to_markup(self) -> Html {
         render_state(self.icon, self.label)
     }
 }

@@ -1,6 +1,6 @@
 //! Search, filters and pagination, which keep the dashboard's lists short however large the configuration is.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use strum::VariantArray;
 
 use super::DashboardParams;
@@ -40,7 +40,7 @@ pub(super) fn matches_state(params: &DashboardParams, category: HealthCategory) 
 }
 
 /// `hint` is the placeholder text. With JavaScript, the field searches while the user types.
-pub(super) fn render_search_field(params: &DashboardParams, key: &str, label: &str, hint: &str) -> Markup {
+pub(super) fn render_search_field(params: &DashboardParams, key: &str, label: &str, hint: &str) -> Html {
     html! {
         label.search { (label) input type="search" name=(key) value=(params.get(key)) placeholder=(hint) autocomplete="off" spellcheck="false"; }
     }
@@ -53,7 +53,7 @@ pub(super) fn render_select(
     key: &str,
     label: &str,
     choices: &[(&str, &str)],
-) -> Markup {
+) -> Html {
     let selected = params.get(key);
     html! {
         label { (label) select name=(key) data-submit {
@@ -63,7 +63,7 @@ pub(super) fn render_select(
     }
 }
 
-pub(super) fn render_state_select(params: &DashboardParams) -> Markup {
+pub(super) fn render_state_select(params: &DashboardParams) -> Html {
     let mut choices = vec![("", "all states"), (ATTENTION_FILTER, "needs attention")];
     choices.extend(HealthCategory::VARIANTS.iter().map(|category| (category.name(), category.name())));
     render_select(params, "state", "State", &choices)
@@ -71,7 +71,7 @@ pub(super) fn render_state_select(params: &DashboardParams) -> Markup {
 
 /// Also renders a link that clears the filters, and the fields that preserve the rest of the view. `section`
 /// is the list's HTML ID.
-pub(super) fn render_filter_buttons(params: &DashboardParams, section: &str) -> Markup {
+pub(super) fn render_filter_buttons(params: &DashboardParams, section: &str) -> Html {
     let keys = ["q", "state", "region", "sort", "page"];
     html! {
         button.secondary { "Filter" }
@@ -105,7 +105,7 @@ impl<'l, T> ListPage<'l, T> {
 
     /// Renders nothing if there is only one page. `noun` names the items in the plural, and `section` is the
     /// list's HTML ID.
-    pub(super) fn render_links(&self, params: &DashboardParams, noun: &str, section: &str) -> Markup {
+    pub(super) fn render_links(&self, params: &DashboardParams, noun: &str, section: &str) -> Html {
         let last = self.total.div_ceil(self.size);
         let skipped = (self.number - 1) * self.size;
         let links = [("First", 1), ("Previous", self.number - 1), ("Next", self.number + 1), ("Last", last)];
@@ -132,13 +132,13 @@ pub(super) struct OptionalColumn {
     title: &'static str,
     class: &'static str,
     /// One cell for each row, or none if the column is omitted.
-    cells: Vec<Markup>,
+    cells: Vec<Html>,
 }
 
 impl OptionalColumn {
-    pub(super) fn new(title: &'static str, class: &'static str, cells: impl Iterator<Item = Markup>) -> Self {
-        let mut cells: Vec<Markup> = cells.collect();
-        if cells.iter().all(|cell| cell.0.is_empty()) {
+    pub(super) fn new(title: &'static str, class: &'static str, cells: impl Iterator<Item = Html>) -> Self {
+        let mut cells: Vec<Html> = cells.collect();
+        if cells.iter().all(|cell| cell.clone().into_string().is_empty()) {
             cells.clear();
         }
         OptionalColumn { title, class, cells }
@@ -148,11 +148,11 @@ impl OptionalColumn {
         !self.cells.is_empty()
     }
 
-    pub(super) fn render_header(&self) -> Markup {
+    pub(super) fn render_header(&self) -> Html {
         html! { @if self.is_shown() { th class=(self.class) scope="col" { (self.title) } } }
     }
 
-    pub(super) fn render_cell(&self, row: usize) -> Markup {
+    pub(super) fn render_cell(&self, row: usize) -> Html {
         html! { @if let Some(cell) = self.cells.get(row) { td class=(self.class) { (cell) } } }
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_number, format_percent, render_message, strip_trailing_dot};
 use super::health::{ClusterUtilization, HealthBadge};
@@ -38,7 +38,7 @@ const MAX_MARKERS: usize = 40;
 /// How many countries are listed as query sources.
 const MAX_LISTED_COUNTRIES: usize = 12;
 
-pub(super) fn render_map_section(data: &DashboardData) -> Markup {
+pub(super) fn render_map_section(data: &DashboardData) -> Html {
     let services = &data.status.services;
     let title = "Routing map";
     let map = match &data.map {
@@ -76,7 +76,7 @@ pub(super) fn render_map_section(data: &DashboardData) -> Markup {
 
 /// `selected` may be missing from `services`, because a service may have been renamed. If there are too many
 /// for a drop-down list, the user types the name.
-fn render_service_selector(services: &[ServiceStatus], selected: &str, params: &DashboardParams) -> Markup {
+fn render_service_selector(services: &[ServiceStatus], selected: &str, params: &DashboardParams) -> Html {
     let mut choices = Vec::new();
     for ServiceStatus { service, is_ipv4_only, .. } in services {
         choices.push(format!("{service} A"));
@@ -103,7 +103,7 @@ fn render_service_selector(services: &[ServiceStatus], selected: &str, params: &
     }
 }
 
-fn render_text_summary(map: &CoverageMap, markers: &[MapMarker]) -> Markup {
+fn render_text_summary(map: &CoverageMap, markers: &[MapMarker]) -> Html {
     let is_main_cluster = |part: &AreaCoverage, cluster: &str| {
         part.by.first().is_some_and(|(by, _)| by.as_deref() == Some(cluster)) && part.country.is_some()
     };
@@ -152,7 +152,7 @@ struct LabelPosition {
 }
 
 /// `hues` has the color index of every cluster.
-fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: &DashboardParams) -> Markup {
+fn render_svg(map: &CoverageMap, markers: &[MapMarker], hues: &[usize], params: &DashboardParams) -> Html {
     let labels = layout_labels(markers);
     let (width, height) = (180.0 * CELL_SIZE, ROW_COUNT * CELL_SIZE);
 

@@ -44,7 +44,7 @@ mod report;
 mod totals;
 mod traffic;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use serde_json::Value;
 
 pub use self::events::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change, strip_digits};
@@ -97,7 +97,7 @@ pub struct DashboardData {
     pub has_operate_token: bool,
 }
 
-pub fn render_dashboard(data: &DashboardData) -> Markup {
+pub fn render_dashboard(data: &DashboardData) -> Html {
     let status = &data.status;
     let cluster = data.params.get("cluster");
     let title = problems::tab_title(status);
@@ -125,13 +125,13 @@ pub fn render_dashboard(data: &DashboardData) -> Markup {
 }
 
 /// Renders a page without scripts in the style of the dashboard. `body` must contain its `main` element.
-fn render_shell(title: &str, body: Markup) -> Markup {
+fn render_shell(title: &str, body: Html) -> Html {
     // The empty icon stops the browser from requesting /favicon.ico.
     render_document(title, &html! { link rel="icon" href="data:,"; }, &body)
 }
 
 /// `head` holds additional elements for the document's head.
-fn render_document(title: &str, head: &Markup, body: &Markup) -> Markup {
+fn render_document(title: &str, head: &Html, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -148,7 +148,7 @@ fn render_document(title: &str, head: &Markup, body: &Markup) -> Markup {
     }
 }
 
-fn render_overview(data: &DashboardData) -> Markup {
+fn render_overview(data: &DashboardData) -> Html {
     let status = &data.status;
     let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
     html! {
@@ -178,7 +178,7 @@ fn render_overview(data: &DashboardData) -> Markup {
 }
 
 /// Renders the link that the license of the built-in region table requires on pages that use its data.
-fn render_attribution() -> Markup {
+fn render_attribution() -> Html {
     let about = BuiltinTable::Regions.info();
     html! {
         @if let Some((text, url)) = about.link {
@@ -187,7 +187,7 @@ fn render_attribution() -> Markup {
     }
 }
 
-fn render_header(status: &ServerStatus) -> Markup {
+fn render_header(status: &ServerStatus) -> Html {
     html! {
         h1 { a href="/" { "steerdns" } @if let Some(server) = &status.server { " " b { (server) } } }
         p.facts {
@@ -202,7 +202,7 @@ fn render_header(status: &ServerStatus) -> Markup {
 }
 
 /// Renders the SVG definitions of the state icons. States must not differ by color alone.
-fn render_icon_definitions() -> Markup {
+fn render_icon_definitions() -> Html {
     html! {
         svg.symbols aria-hidden="true" {
             symbol id="s-up" viewBox="0 0 16 16" { circle cx="8" cy="8" r="5" {} }
@@ -222,12 +222,12 @@ fn render_icon_definitions() -> Markup {
 }
 
 /// Renders the icon named `state`, such as `up` or `down`, followed by `label`.
-fn render_state(state: &str, label: &str) -> Markup {
+fn render_state(state: &str, label: &str) -> Html {
     html! { span class={ "state " (state) } { svg aria-hidden="true" { use href={ "#s-" (state) } {} } (label) } }
 }
 
 /// Renders a section heading with a link to `json_url`, the route that serves the section's data. An empty
 /// URL omits the link.
-fn render_heading(title: &str, json_url: &str) -> Markup {
+fn render_heading(title: &str, json_url: &str) -> Html {
     html! { h2 { (render_message(title)) @if !json_url.is_empty() { " " a.twin href=(json_url) title="View this data as JSON" { "JSON" } } } }
 }

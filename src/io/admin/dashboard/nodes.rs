@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::checks::{distinct_values, render_check_results};
 use super::format::format_count;
@@ -63,7 +63,7 @@ impl<'s> NodeRow<'s> {
     }
 }
 
-pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Markup {
+pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Html {
     let params = &data.params;
     let mut rows = NodeRow::collect(cluster);
     let total = rows.len();
@@ -85,7 +85,7 @@ pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Mar
     }
 }
 
-fn render_node_table(data: &DashboardData, cluster: &ClusterStatus, rows: &[NodeRow]) -> Markup {
+fn render_node_table(data: &DashboardData, cluster: &ClusterStatus, rows: &[NodeRow]) -> Html {
     let loads = rows.iter().map(|row| row.utilization.map(render_load).unwrap_or_default());
     let timelines = rows.iter().map(|row| graphs::render_node_timeline(data, cluster, &row.status.node));
     let controls = rows.iter().map(|row| actions::render_node_actions(data, cluster, &row.status));

@@ -1,6 +1,6 @@
 //! Renders the dashboard section for the overrides that operators set at run time.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{format_duration, render_command, render_message};
 use super::list::{ListPage, OptionalColumn};
@@ -12,7 +12,7 @@ use steerdns_core::observability::status::{ClusterStatus, OverrideStatus};
 const OVERRIDES_PER_PAGE: usize = 10;
 
 /// Renders one page of the runtime overrides: all of them, or those that apply to nodes of `cluster`.
-pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let mut entries: Vec<&OverrideStatus> = data.status.overrides.iter().collect();
     if let Some(cluster) = cluster {
         let prefix = format!("{}/", cluster.cluster);
@@ -41,7 +41,7 @@ pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterSta
     }
 }
 
-fn render_description(entry: &OverrideStatus) -> Markup {
+fn render_description(entry: &OverrideStatus) -> Html {
     html! {
         p { b { (entry.verdict) } ": " (render_message(&entry.why)) }
         p.small {

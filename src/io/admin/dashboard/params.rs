@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::admin::requests::MapRequest;
 
@@ -86,7 +86,7 @@ impl DashboardParams {
 
     /// Renders the hidden fields with which a GET form preserves the current view. Omits the query parameters
     /// in `replaced`, which the form sets or resets.
-    pub(crate) fn render_hidden_fields(&self, replaced: &[&str]) -> Markup {
+    pub(crate) fn render_hidden_fields(&self, replaced: &[&str]) -> Html {
         html! {
             span hidden {
                 @for (key, value) in self.values.iter().filter(|(key, _)| !replaced.contains(*key)) {

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::format_number;
 use super::render_heading;
@@ -16,7 +16,7 @@ pub fn format_throughput(bits_per_s: Option<f64>) -> String {
     bits_per_s.map(|bits| format!("{:.1} Mbit/s", bits / 1e6)).unwrap_or_default()
 }
 
-pub(super) fn render_players(players: &[PlayerReportStatus]) -> Markup {
+pub(super) fn render_players(players: &[PlayerReportStatus]) -> Html {
     let mut rows: Vec<&PlayerReportStatus> = players.iter().collect();
     rows.sort_by_key(|row| Reverse(row.reports));
     html! {

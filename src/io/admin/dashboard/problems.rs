@@ -1,6 +1,6 @@
 //! Renders the dashboard section for current problems and their impact on viewers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::format::{date_part, format_count, format_percent, render_message, strip_trailing_dot, time_part};
 use super::list::{ListPage, SearchTerms, render_search_field};
@@ -40,7 +40,7 @@ pub(super) fn favicon_url(summary: &ProblemSummary) -> &'static str {
     }
 }
 
-pub(super) fn render_problems(data: &DashboardData) -> Markup {
+pub(super) fn render_problems(data: &DashboardData) -> Html {
     let status = &data.status;
     let summary = &data.status.account;
     let has_problems = summary.problem_count() > 0;
@@ -64,7 +64,7 @@ pub(super) fn render_problems(data: &DashboardData) -> Markup {
 
 /// Renders one page of the problems (of `cluster`, if given), most severe first, followed by the resolved
 /// alerts whose notification has not been sent yet.
-pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let status = &data.status;
     let params = &data.params;
     let resolved = status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending);
@@ -105,7 +105,7 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
 
 /// Renders the share of address space that gets no answer or down nodes. If there is none, `confirm_healthy`
 /// adds a line that says so.
-fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Markup {
+fn render_client_impact(map: &CoverageMap, confirm_healthy: bool) -> Html {
     let service = format!(
         "{} over {}",
         strip_trailing_dot(&map.service),
@@ -136,7 +136,7 @@ fn severity_badge(problem: &ActiveProblem) -> (&'static str, &'static str) {
     }
 }
 
-fn render_problem(problem: &ActiveProblem, status: &ServerStatus, params: &DashboardParams) -> Markup {
+fn render_problem(problem: &ActiveProblem, status: &ServerStatus, params: &DashboardParams) -> Html {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = severity_badge(problem);
     let cluster = problem.label(AlertLabel::Cluster);

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::format::render_message;
 use super::render_attribution;
@@ -34,7 +34,7 @@ pub fn render_report_html(document: &ReportDocument) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content=(CSP);
                 title { (document.title) }
-                style { (PreEscaped(STYLESHEET)) }
+                style { (Html::from_already_escaped_const(STYLESHEET)) }
             }
             body {
                 main {
@@ -56,7 +56,7 @@ pub fn render_report_html(document: &ReportDocument) -> String {
 
 /// Horizontal positions are percentages and vertical ones are pixels, so the chart fills any width while its
 /// text keeps its size.
-fn render_chart(chart: &ReportChart) -> Markup {
+fn render_chart(chart: &ReportChart) -> Html {
     let plot_height = if chart.steps.is_empty() { 0 } else { PLOT_TOP + PLOT_HEIGHT };
     let axis_y = plot_height + chart.lanes.len() * LANE_HEIGHT + 8;
     let grid_top = plot_height.min(PLOT_TOP);
@@ -90,7 +90,7 @@ fn render_chart(chart: &ReportChart) -> Markup {
     }
 }
 
-fn render_share_plot(chart: &ReportChart) -> Markup {
+fn render_share_plot(chart: &ReportChart) -> Html {
     let rerouted = area_path(chart, |step| step.affected_share);
     let failed = area_path(chart, |step| step.failed_share);
     html! {
@@ -129,7 +129,7 @@ fn area_path(chart: &ReportChart, share: fn(&ReportChartStep) -> f64) -> String 
 }
 
 /// `top` is in pixels.
-fn render_lane(lane: &ReportChartLane, top: usize) -> Markup {
+fn render_lane(lane: &ReportChartLane, top: usize) -> Html {
     let class = match lane.kind {
         ReportLaneKind::Failures => "bars failures",
         ReportLaneKind::Events => "bars events",
@@ -154,7 +154,7 @@ fn format_position(position: f64) -> String {
 }
 
 /// On a phone, a checkbox opens the table.
-fn render_section(section: &ReportSection, index: usize) -> Markup {
+fn render_section(section: &ReportSection, index: usize) -> Html {
     let id = format!("section-{index}");
     let count = section.rows.len();
     let count_label = format!("{count} {}", if count == 1 { "row" } else { "rows" });

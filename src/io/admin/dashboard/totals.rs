@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::DashboardData;
 use super::format::{format_duration, format_number};
@@ -11,7 +11,7 @@ use steerdns_core::observability::status::ClusterStatus;
 
 /// Renders a row of tiles with the server's totals. The numbers of clusters in each state link to the
 /// filtered list.
-pub(super) fn render_totals(data: &DashboardData) -> Markup {
+pub(super) fn render_totals(data: &DashboardData) -> Html {
     let status = &data.status;
     // The links use the labels of the cluster table, so that a state has one name.
     let mut states: BTreeMap<(HealthCategory, &str), usize> = BTreeMap::new();
@@ -64,6 +64,6 @@ pub(super) fn render_totals(data: &DashboardData) -> Markup {
 }
 
 /// Renders `part` and `total` as text such as `10 of 12`, for one of the dashboard's summary tiles.
-fn render_ratio(part: usize, total: usize) -> Markup {
+fn render_ratio(part: usize, total: usize) -> Html {
     html! { dd { b { (format_number(part as u64)) } " of " (format_number(total as u64)) } }
 }

@@ -1,6 +1,6 @@
 //! Renders a cluster's share of traffic, its load, and where its traffic went when it left rotation.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::DashboardParams;
 use super::format::{format_count, format_duration, format_percent};
@@ -12,7 +12,7 @@ use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 const HIGH_UTILIZATION: f64 = 0.95;
 
 /// For a cluster that is out of rotation, renders the share that it had before.
-pub(super) fn render_share(cluster: &ClusterStatus) -> Markup {
+pub(super) fn render_share(cluster: &ClusterStatus) -> Html {
     let before = cluster.failover.as_ref().map(|failover| failover.before);
     html! {
         @if let Some(share) = before.or(cluster.share) {
@@ -38,7 +38,7 @@ pub(super) fn describe_share_basis(status: &ServerStatus) -> String {
 }
 
 /// Renders which clusters took over from one that is out of rotation, with links to the `limit` largest.
-pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: &DashboardParams) -> Markup {
+pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: &DashboardParams) -> Html {
     let lead = match failover.to_of {
         _ if failover.to.is_empty() => "No other cluster has taken over",
         ClusterShareBasis::Queries => "Its queries now go to ",
@@ -54,19 +54,19 @@ pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: 
     }
 }
 
-pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Markup> {
+pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Html> {
     let notice = cluster.shedding_notice()?;
     Some(html! { "Load balancing: " (notice) })
 }
 
-pub(super) fn render_routing_notices(cluster: &ClusterStatus) -> Option<Markup> {
+pub(super) fn render_routing_notices(cluster: &ClusterStatus) -> Option<Html> {
     let notices = cluster.routing_notices();
     (!notices.is_empty()).then(|| html! { "Routing: " (notices.join("; ")) })
 }
 
 /// Renders the load of a cluster or node relative to its capacity as text, with a bar if the value is
 /// reported by the nodes.
-pub(super) fn render_load(utilization: ClusterUtilization) -> Markup {
+pub(super) fn render_load(utilization: ClusterUtilization) -> Html {
     let tone = match utilization {
         _ if utilization.is_overloaded() => "excess",
         ClusterUtilization::Reported(_) => "reported",

@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use maud::Markup;
+use maud::Html;
 use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 
@@ -220,7 +220,7 @@ fn error_response(form: &ActionForm, error: &ApiError) -> Response {
 }
 
 /// Builds the response for an HTML `page` that must not be framed or cached.
-fn html_response(status: StatusCode, page: Markup) -> Response {
+fn html_response(status: StatusCode, page: Html) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, CSP),

@@ -27,8 +27,8 @@ pub(crate) fn target_name(rdata: &[u8]) -> Option<Name> {
 pub(crate) fn address_hints(rdata: &[u8]) -> impl Iterator<Item = IpAddr> {
     parameters(rdata).flat_map(|(key, value)| {
         let value_for = |wanted_key| if key == wanted_key { value } else { &[][..] };
-        let ipv4 = value_for(IPV4HINT).chunks_exact(4).filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok());
-        let ipv6 = value_for(IPV6HINT).chunks_exact(16).filter_map(|bytes| <[u8; 16]>::try_from(bytes).ok());
+        let ipv4 = value_for(IPV4HINT).as_chunks::<4>().0.iter().copied();
+        let ipv6 = value_for(IPV6HINT).as_chunks::<16>().0.iter().copied();
         ipv4.map(IpAddr::from).chain(ipv6.map(IpAddr::from))
     })
 }
@@ -51,7 +51,7 @@ pub(super) fn is_self_consistent(rdata: &[u8]) -> bool {
     let keys: Vec<u16> = parameters(rdata).map(|(key, _)| key).collect();
     let has_key = |key: u16| keys.binary_search(&key).is_ok();
     parameters(rdata).all(|(key, value)| match key {
-        MANDATORY => value.chunks_exact(2).all(|key| has_key(u16::from_be_bytes([key[0], key[1]]))),
+        MANDATORY => value.as_chunks().0.iter().all(|key| has_key(u16::from_be_bytes(*key))),
         NO_DEFAULT_ALPN => has_key(ALPN),
         DOHPATH => std::str::from_utf8(value).is_ok_and(is_path_template),
         _ => true,

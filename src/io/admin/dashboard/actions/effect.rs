@@ -1,6 +1,6 @@
 //! Renders the predicted effect of a drain or a clear.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::admin::dashboard::format::{format_count, format_percent, render_message};
 use crate::admin::dashboard::health::ClusterUtilization;
@@ -11,7 +11,7 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of moves in the table. The rest are summed up in one line.
 const MAX_LISTED_MOVES: usize = 8;
 
-pub(super) fn render_effect(preview: &OverridePreview) -> Markup {
+pub(super) fn render_effect(preview: &OverridePreview) -> Html {
     let (listed, others) = preview.moves.split_at(preview.moves.len().min(MAX_LISTED_MOVES));
     let basis = preview.share_basis.label();
     let has_latency = listed.iter().any(|moved| moved.added_ms.is_some());
@@ -106,7 +106,7 @@ fn sum_shares<'m>(moves: impl Iterator<Item = &'m PreviewedMove>) -> f64 {
 }
 
 /// `utilization` is a fraction of the capacity. Marks an overload, and renders a dash if the load is unknown.
-fn render_load(utilization: Option<f64>) -> Markup {
+fn render_load(utilization: Option<f64>) -> Html {
     match utilization {
         Some(fraction) if fraction > 1.0 => {
             html! { b.refused { (format_percent(fraction)) " (overload)" } }

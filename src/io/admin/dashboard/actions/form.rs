@@ -1,6 +1,6 @@
 //! Renders the pages that confirm a drain or a clear and report its result. They need no script.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::ACTION_PATH;
 use super::effect::render_effect;
@@ -51,7 +51,7 @@ pub(crate) struct ActionResult {
 }
 
 /// `error` says why the previous submission was rejected.
-pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, error: Option<&str>) -> Markup {
+pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, error: Option<&str>) -> Html {
     let is_drain = form.action == OverrideAction::Drain;
     let title = format!("{} {}", if is_drain { "Drain" } else { "Clear" }, form.target);
     let scope = if preview.is_fleet_wide { "all nameservers in the fleet" } else { "this nameserver" };
@@ -97,7 +97,7 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
     render_page(&title, content)
 }
 
-pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
+pub(crate) fn render_result_page(result: &ActionResult) -> Html {
     let verb = match result.action {
         OverrideAction::Drain => "Drained",
         OverrideAction::Clear => "Cleared",
@@ -110,7 +110,7 @@ pub(crate) fn render_result_page(result: &ActionResult) -> Markup {
     render_page(&format!("{verb} {}{caveat}", result.target), content)
 }
 
-pub(crate) fn render_notice_page(title: &str, message: &str) -> Markup {
+pub(crate) fn render_notice_page(title: &str, message: &str) -> Html {
     render_page(
         title,
         html! { p #action-effect .notice { (render_message(message)) } (render_close_link("Close")) },
@@ -118,13 +118,13 @@ pub(crate) fn render_notice_page(title: &str, message: &str) -> Markup {
 }
 
 /// Renders a link with the text `label` that returns to the dashboard, or closes the dialog.
-fn render_close_link(label: &str) -> Markup {
+fn render_close_link(label: &str) -> Html {
     html! { div.buttons { a.button href="/" data-close { (label) } } }
 }
 
 /// Renders a complete page with `title` and `content` in the element `#action`, which `actions.js` moves into
 /// its dialog.
-fn render_page(title: &str, content: Markup) -> Markup {
+fn render_page(title: &str, content: Html) -> Html {
     let body = html! {
         header { h1 { a href="/" { "steerdns" } } }
         main.action-page { section { div #action { h2 #action-title { (title) } (content) } } }

@@ -6,7 +6,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axes::{TimeAxis, format_plain, format_tick, format_value, value_ticks};
 
@@ -79,7 +79,7 @@ impl ChartLayer {
 
 /// Also renders the legend, and a table of the same data as a text alternative. `overlay` is SVG that is
 /// drawn over the plot.
-pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Markup) -> Markup {
+pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) -> Html {
     let outlines = stack_layers(&chart.layers, axis.steps);
     let peak = outlines.iter().flatten().flatten().copied().reduce(f64::max);
     let (min_interval, summary_name) = match chart.quantity {
@@ -150,7 +150,7 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Markup) 
 
 /// Renders the legend of a graph, with the latest value of each time series. It also carries all values for
 /// the cursor of `graphs.js`.
-fn render_legend(layers: &[ChartLayer]) -> Markup {
+fn render_legend(layers: &[ChartLayer]) -> Html {
     html! {
         ul.graph-legend {
             @for layer in layers {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axes::TimeAxis;
 use crate::admin::dashboard::DashboardData;
@@ -86,7 +86,7 @@ fn select_events<'d>(
 }
 
 /// With `cluster`, omits the overrides of other clusters.
-pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_chart_marks(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let axis = TimeAxis::from_view(&data.recorded.series);
     let mut marks: BTreeMap<(usize, ChangeMarkKind), Vec<&ActivityEvent>> = BTreeMap::new();
     for event in select_events(data, cluster, None) {
@@ -117,7 +117,7 @@ pub(super) fn render_strip_ticks(
     cluster: &ClusterStatus,
     node: Option<&str>,
     height: u32,
-) -> Markup {
+) -> Html {
     let axis = TimeAxis::from_view(&data.recorded.series);
     let events = select_events(data, Some(cluster), node);
     html! {
@@ -132,7 +132,7 @@ pub(super) fn render_strip_ticks(
     }
 }
 
-pub(super) fn render_mark_legend() -> Markup {
+pub(super) fn render_mark_legend() -> Html {
     html! {
         @for kind in [ChangeMarkKind::Reload, ChangeMarkKind::Override, ChangeMarkKind::Start] {
             li {

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axes::TimeAxis;
 use super::marks::{render_mark_legend, render_strip_ticks};
@@ -63,7 +63,7 @@ impl StripState {
 
 /// Shows `cluster`, or else the clusters with the worst and most recent problems in the period, and the
 /// legend for all timelines.
-pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Markup {
+pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
     let shown = cluster.map_or_else(|| rank_affected_clusters(data), |cluster| vec![cluster]);
     let states = [
         StripState::Up,
@@ -95,7 +95,7 @@ pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterSta
 pub(in crate::admin::dashboard) fn render_cluster_timeline(
     data: &DashboardData,
     cluster: &ClusterStatus,
-) -> Markup {
+) -> Html {
     render_strip(data, cluster, None, &cluster_states(data, cluster))
 }
 
@@ -104,7 +104,7 @@ pub(in crate::admin::dashboard) fn render_node_timeline(
     data: &DashboardData,
     cluster: &ClusterStatus,
     node: &str,
-) -> Markup {
+) -> Html {
     let axis = TimeAxis::from_view(&data.recorded.series);
     let mut states = vec![StripState::NoData; axis.steps];
     if let Ok(activity) = &data.recorded.activity {
@@ -205,7 +205,7 @@ fn render_strip(
     cluster: &ClusterStatus,
     node: Option<&str>,
     states: &[StripState],
-) -> Markup {
+) -> Html {
     let axis = TimeAxis::from_view(&data.recorded.series);
     let current = match node {
         Some(node) => cluster.nodes.iter().find(|status| *status.node == *node).map(|status| status.state),
