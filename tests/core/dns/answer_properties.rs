@@ -585,8 +585,15 @@ proptest! {
 
     // Any sequence of events leads to the same snapshot, however it is split into batches.
     #[test]
-    fn event_batching_does_not_change_the_answers(config in arb_config(), events in arb_events(), batch in 1..9usize, clients in prop::collection::vec(arb_client(), 1..6)) {
-        let plan = config.build_plan();
+    fn event_batching_does_not_change_the_answers(
+        config in arb_config(), events in arb_events(), batch in 1..9usize, has_client_limits: bool,
+        clients in prop::collection::vec(arb_client(), 1..6),
+    ) {
+        let mut files = config.to_files();
+        if !has_client_limits {
+            files.0.values_mut().for_each(|text| *text = text.replace("\nplace = ", "\nramp = \"0s\"\nplace = "));
+        }
+        let plan = Arc::new(files.load().unwrap().plan);
         let mut sim = SimServer::from_plan(Arc::clone(&plan));
         let start = sim.now;
         let mut publisher = Publisher::new(plan, &[], start);
@@ -597,23 +604,28 @@ proptest! {
             }
             publisher.handle_event(PublisherEvent::Tick, sim.now);
         };
-        for (index, event) in events.iter().enumerate() {
-            sim.advance(Duration::from_millis(event.delay_ms.into()));
+        // As in the server, a batch is published when it arrives. Otherwise timers would run on outdated results.
+        for events in events.chunks(batch) {
+            sim.advance(Duration::from_millis(events.iter().map(|event| u64::from(event.delay_ms)).sum()));
             replay(&mut sim, &mut publisher);
-            if let TargetEventKind::Reload = event.kind {
-                publisher.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&sim.snapshot.plan)), sim.now);
+            for event in events {
+                if let TargetEventKind::Reload = event.kind {
+                    publisher.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&sim.snapshot.plan)), sim.now);
+                }
+                apply_event(&mut sim, event);
+                replay(&mut sim, &mut publisher);
             }
-            apply_event(&mut sim, event);
-            replay(&mut sim, &mut publisher);
-            if index % batch == 0 {
-                snapshot = publisher.publish(sim.now).0.or(snapshot);
-            }
+            snapshot = publisher.publish(sim.now).0.or(snapshot);
         }
         // Only one of the two publishers may notice that everything was down between two batches. The effect
-        // ends once the other nodes are back.
-        sim.advance(Duration::from_secs(30));
-        replay(&mut sim, &mut publisher);
-        let snapshot = publisher.publish(sim.now).0.or(snapshot).unwrap();
+        // ends once the other nodes are back. Likewise, only one may see a cluster fail and limit its clients, which
+        // takes longer to end.
+        for _ in 0..if has_client_limits { 30 } else { 1 } {
+            sim.advance(Duration::from_secs(30));
+            replay(&mut sim, &mut publisher);
+            snapshot = publisher.publish(sim.now).0.or(snapshot);
+        }
+        let snapshot = snapshot.unwrap();
         for client in clients {
             for qtype in QTYPES {
                 let query = ecs_query("s.x.test.", qtype, client);
