@@ -255,12 +255,11 @@ fn write_stdout(text: impl std::fmt::Display) {
     let mut out = io::stdout().lock();
     let error = write!(out, "{text}").and_then(|()| out.flush()).err();
     if let Some(error) = error.filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
-        STDOUT_FAILURE
-            .get_or_init(|| report_failure(format_args!("cannot write to standard output: {error}")));
+        STDOUT_FAILURE.get_or_init(|| report_failure(format!("cannot write to standard output: {error}")));
     }
 }
 
-/// Like [`write_stdout`], but returns the exit status so far.
+/// Like [`write_stdout`], but returns the failure exit status if this or an earlier write failed.
 fn print_stdout(text: impl std::fmt::Display) -> ExitCode {
     write_stdout(text);
     STDOUT_FAILURE.get().copied().unwrap_or_default()

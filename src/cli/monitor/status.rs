@@ -48,18 +48,19 @@ impl StatusArgs {
         let parsed = reply.and_then(|reply| Ok((parse_reply::<status::ServerStatus>(&reply)?, reply)));
         let state =
             parsed.as_ref().map_or(PluginState::Unknown, |(status, _)| PluginState::from_status(status));
-        _ = match parsed {
+        let printed = match parsed {
             Ok((status, _)) if is_one_line => {
                 let unready = status.describe_unreadiness().map(|line| format!(". {line}"));
-                print_stdout(
-                    state.format_line(&(status.account.one_line_summary() + &unready.unwrap_or_default())),
-                )
+                let summary = status.account.one_line_summary() + &unready.unwrap_or_default();
+                print_stdout(state.format_line(&summary))
             }
             Ok((_, reply)) => self.print_status(&reply),
             Err(message) if is_one_line => print_stdout(state.format_line(&redact_url_credentials(&message))),
             Err(message) => report_failure(message),
         };
-        state.exit_code()
+        // The usual status for lost output, 1, would mean a warning about the server.
+        let is_ok_but_unprinted = matches!(state, PluginState::Ok) && printed != ExitCode::SUCCESS;
+        if is_ok_but_unprinted { PluginState::Unknown.exit_code() } else { state.exit_code() }
     }
 
     /// The default format is text on a terminal or with `--fleet`, and JSON otherwise.

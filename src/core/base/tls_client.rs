@@ -41,7 +41,7 @@ impl<'r> ServerTrust<'r> {
     }
 }
 
-#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but DNSSEC already needs it")]
+#[expect(deprecated, reason = "no post-quantum key exchange, but DNSSEC signing already depends on ring")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

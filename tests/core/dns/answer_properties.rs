@@ -586,7 +586,7 @@ proptest! {
     // Any sequence of events leads to the same snapshot, however it is split into batches.
     #[test]
     fn event_batching_does_not_change_the_answers(
-        config in arb_config(), events in arb_events(), batch in 1..9usize, has_client_limits: bool,
+        config in arb_config(), events in arb_events(), batch_len in 1..9usize, has_client_limits: bool,
         clients in prop::collection::vec(arb_client(), 1..6),
     ) {
         let mut files = config.to_files();
@@ -605,10 +605,10 @@ proptest! {
             publisher.handle_event(PublisherEvent::Tick, sim.now);
         };
         // As in the server, a batch is published when it arrives. Otherwise timers would run on outdated results.
-        for events in events.chunks(batch) {
-            sim.advance(Duration::from_millis(events.iter().map(|event| u64::from(event.delay_ms)).sum()));
+        for batch in events.chunks(batch_len) {
+            sim.advance(Duration::from_millis(batch.iter().map(|event| u64::from(event.delay_ms)).sum()));
             replay(&mut sim, &mut publisher);
-            for event in events {
+            for event in batch {
                 if let TargetEventKind::Reload = event.kind {
                     publisher.handle_event(PublisherEvent::PlanLoaded(Arc::clone(&sim.snapshot.plan)), sim.now);
                 }
@@ -620,7 +620,8 @@ proptest! {
         // Only one of the two publishers may notice that everything was down between two batches. The effect
         // ends once the other nodes are back. Likewise, only one may see a cluster fail and limit its clients, which
         // takes longer to end.
-        for _ in 0..if has_client_limits { 30 } else { 1 } {
+        let settling_steps = if has_client_limits { 30 } else { 1 };
+        for _ in 0..settling_steps {
             sim.advance(Duration::from_secs(30));
             replay(&mut sim, &mut publisher);
             snapshot = publisher.publish(sim.now).0.or(snapshot);

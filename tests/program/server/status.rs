@@ -350,13 +350,20 @@ fn a_command_fails_if_its_output_cannot_be_written() {
     let fixture = ServerFixture::new();
     let server = fixture.start_warm_server();
     let directory = server.config.parent().unwrap().to_str().unwrap();
-    for args in [&["status"][..], &["check"], &["drill"], &["diff", directory, directory]] {
+    wait_until("`status --check` reports OK", || server.run_cli(&["status", "--check"]).status.success());
+    for (args, code) in [
+        (&["status"][..], 1),
+        (&["check"], 1),
+        (&["drill"], 1),
+        (&["diff", directory, directory], 1),
+        (&["status", "--check"], 3),
+    ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_steerdns"));
         command.args(args).arg("--config").arg(&server.config);
         let output = command.stdout(std::fs::File::create("/dev/full").unwrap()).output().unwrap();
 
         let message = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{args:?}: {message}");
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {message}");
         assert_eq!(message.matches("cannot write to standard output").count(), 1, "{args:?}: {message}");
     }
 }
