@@ -12,4 +12,5 @@ mod no_effect;
 mod routine_edits;
 pub(crate) mod short_ttl;
 mod wrong_file_kinds;
+mod yaml;
 mod zonefile_typos;
