@@ -111,7 +111,7 @@ impl CertResolver {
         let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         // With session tickets, clients hold the session state, so resumption takes no memory here.
-        config.ticketer = rustls::crypto::ring::Ticketer::new().map_err(stringify)?;
+        config.ticketer = rustls::crypto::aws_lc_rs::Ticketer::new().map_err(stringify)?;
         Ok(config)
     }
 }

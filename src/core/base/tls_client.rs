@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -41,9 +43,8 @@ impl<'r> ServerTrust<'r> {
     }
 }
 
-#[expect(deprecated, reason = "no post-quantum key exchange, but DNSSEC signing already depends on ring")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 /// Builds a configuration for TLS 1.2 and 1.3. Fails if the roots are invalid.
@@ -124,7 +125,8 @@ impl ClientIdentity {
         let leaf = chain.first().and_then(|leaf| CertificateFields::parse(leaf));
         let leaf = leaf.ok_or(ClientIdentityError::InvalidCertificate)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| ClientIdentityError::MissingKey)?;
-        let key = ring::sign::any_supported_type(&key).map_err(|_| ClientIdentityError::UnsupportedKey)?;
+        let key =
+            aws_lc_rs::sign::any_supported_type(&key).map_err(|_| ClientIdentityError::UnsupportedKey)?;
         if key.public_key().is_some_and(|public_key| public_key.as_ref() != leaf.public_key) {
             return Err(ClientIdentityError::KeyMismatch);
         }
@@ -350,6 +352,22 @@ mod tests {
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
         verify_listed_certificate(certificate.der(), &name.try_into().unwrap(), now)
+    }
+
+    /// Collecting it would delay the first probe; see .cargo/config.toml.
+    #[test]
+    fn random_numbers_need_no_cpu_jitter() {
+        assert!(::aws_lc_rs::try_fips_cpu_jitter_entropy().is_err());
+    }
+
+    #[test]
+    fn clients_prefer_post_quantum_key_exchange_and_offer_classical_groups() {
+        use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
+
+        let config = client_config(ServerTrust::Any, None).unwrap();
+        let groups: Vec<_> = config.crypto_provider().kx_groups.iter().map(|group| group.name()).collect();
+        assert_eq!(groups[0], X25519MLKEM768);
+        assert!([X25519, secp256r1, secp384r1].iter().all(|group| groups.contains(group)), "{groups:?}");
     }
 
     #[test]

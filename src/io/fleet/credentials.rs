@@ -16,7 +16,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, date_time_ymd,
 };
-use rustls::crypto::ring as provider;
+use rustls::crypto::aws_lc_rs as provider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SigningKey;
@@ -234,7 +234,7 @@ impl FleetCredentials {
         };
         let anchor = anchor_from_trusted_cert(&authority).ok()?;
         let certificate = EndEntityCert::try_from(&der).ok()?;
-        let algorithms = [webpki::ring::ECDSA_P256_SHA256];
+        let algorithms = [webpki::aws_lc_rs::ECDSA_P256_SHA256];
         let usage = KeyUsage::client_auth();
         certificate.verify_for_usage(&algorithms, &[anchor], &[], time, usage, None, None).ok()?;
         let name =
@@ -310,7 +310,7 @@ impl MemberVerifier for FleetCredentials {
 
     fn is_valid_signature(&self, certificate: &Base64Bytes, text: &str, signature: &Base64Bytes) -> bool {
         let der = CertificateDer::from(&*certificate.0);
-        let algorithm = webpki::ring::ECDSA_P256_SHA256;
+        let algorithm = webpki::aws_lc_rs::ECDSA_P256_SHA256;
         EndEntityCert::try_from(&der)
             .is_ok_and(|parsed| parsed.verify_signature(algorithm, text.as_bytes(), &signature.0).is_ok())
     }

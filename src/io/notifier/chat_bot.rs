@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::hmac;
 use serde_json::json;
 
 use steerdns_core::observability::alert::delivery::receiver::{ChatBotConfig, ChatPlatform, SecretString};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ring::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ED25519, UnparsedPublicKey, VerificationAlgorithm};
 use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{QueryTime, ReplyAction, Transport, Worker};
 use steerdns_core::authority::export::{build_first_version, build_next_version};

@@ -86,8 +86,6 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
 /// Dependencies that only some modules of a crate may use, by their path below `src`. The manifests decide
 /// which crates may use a dependency at all.
 const RESTRICTED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("aes", &["io/probe"]),
-    ("aes_kw", &["io/probe"]),
     ("axum", &["io/admin"]),
     // `io/logs` only names its log target.
     ("chitchat", &["io/fleet", "io/logs", "server/fleet"]),

@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, 
 use steerdns_core::base::tls_client::crypto_provider;
 use steerdns_core::health::check::{CheckKind, CheckTlsConfig};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ALL_VERSIONS, ServerConfig, SupportedProtocolVersion};
@@ -65,7 +65,8 @@ async fn spawn_https_server(
     key: &KeyPair,
     version: &'static SupportedProtocolVersion,
 ) -> SocketAddr {
-    let key = ring::sign::any_supported_type(&PrivateKeyDer::try_from(key.serialize_der()).unwrap()).unwrap();
+    let key =
+        aws_lc_rs::sign::any_supported_type(&PrivateKeyDer::try_from(key.serialize_der()).unwrap()).unwrap();
     let certified = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.to_vec().into()], key));
     let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[version])

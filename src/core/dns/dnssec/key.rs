@@ -1,7 +1,8 @@
 //! DNSSEC keys: their DNSKEY and DS records (RFC 4034 §2, §5), and signing with them (RFC 6605, RFC 8080).
 
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+use aws_lc_rs::encoding::AsBigEndian as _;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256, Sha384};
 
@@ -217,14 +218,11 @@ impl DnssecKey {
                 pair.public_key().as_ref().into()
             }
             DnssecAlgorithm::EcdsaP256 => {
-                // ring generates key pairs only as PKCS #8, which has the private key at offset 36 and ends
-                // with the public key.
-                let pair =
-                    EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-                let pair = pair.map_err(|_| RngError)?;
-                let document = pair.as_ref();
-                secret = document.get(36..).and_then(<[u8]>::first_chunk).copied().ok_or(RngError)?;
-                document.get(document.len().saturating_sub(64)..).ok_or(RngError)?.into()
+                let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).map_err(|_| RngError)?;
+                let scalar = pair.private_key().as_be_bytes().map_err(|_| RngError)?;
+                secret = scalar.as_ref()[..].try_into().map_err(|_| RngError)?;
+                // DNSSEC omits the first byte, which marks the point as uncompressed (RFC 6605 §4).
+                pair.public_key().as_ref()[1..].into()
             }
         };
         DnssecKey::from_parts(PublicKey { flags, algorithm, bytes }, secret).ok_or(RngError)
@@ -236,9 +234,7 @@ impl DnssecKey {
             DnssecAlgorithm::EcdsaP256 => {
                 let uncompressed = [&[4], &*public.bytes].concat();
                 let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-                let rng = SystemRandom::new();
-                let pair =
-                    EcdsaKeyPair::from_private_key_and_public_key(algorithm, &secret, &uncompressed, &rng);
+                let pair = EcdsaKeyPair::from_private_key_and_public_key(algorithm, &secret, &uncompressed);
                 SigningKeyPair::Ecdsa(pair.ok()?)
             }
             DnssecAlgorithm::Ed25519 => SigningKeyPair::Ed25519(

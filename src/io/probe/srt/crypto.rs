@@ -3,10 +3,9 @@
 
 use std::num::NonZeroU32;
 
-use aes::Aes128;
-use aes::cipher::{KeyInit, KeyIvInit, StreamCipher};
-use aes_kw::KwAes128;
-use ring::pbkdf2;
+use aws_lc_rs::cipher::{self, EncryptingKey, EncryptionContext, UnboundCipherKey};
+use aws_lc_rs::key_wrap::{self, AesKek, KeyWrap as _};
+use aws_lc_rs::pbkdf2;
 
 use crate::probe::error::ProbeError;
 
@@ -49,9 +48,8 @@ impl WrappingKey {
         let mut salt: [u8; 16] = crate::probe::random_bytes()?;
         salt[8..].copy_from_slice(&self.salt);
         let mut wrapped = [0; 24];
-        let wrapping = KwAes128::new(&self.key.into());
-        wrapping
-            .wrap_key(&key, &mut wrapped)
+        AesKek::new(&key_wrap::AES_128, &self.key)
+            .and_then(|wrapping| wrapping.wrap(&key, &mut wrapped))
             .expect("the key wrap buffer should be 8 bytes longer than the key");
         Ok(StreamKey { salt, key, key_material: [&KEY_MATERIAL_HEADER[..], &salt, &wrapped].concat() })
     }
@@ -63,6 +61,9 @@ impl StreamKey {
     pub(super) fn encrypt(&self, sequence: u32, payload: &mut [u8]) {
         let salt = u128::from_be_bytes(self.salt) & !0xFFFF;
         let counter = (salt ^ u128::from(sequence) << 16).to_be_bytes();
-        ctr::Ctr128BE::<Aes128>::new(&self.key.into(), &counter.into()).apply_keystream(payload);
+        UnboundCipherKey::new(&cipher::AES_128, &self.key)
+            .and_then(EncryptingKey::ctr)
+            .and_then(|key| key.less_safe_encrypt(payload, EncryptionContext::Iv128(counter.into())))
+            .expect("AES-128 in counter mode should accept any key of 16 bytes, and any payload");
     }
 }
