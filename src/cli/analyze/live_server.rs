@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::Value;
-
 use super::live_notes::{LiveNotes, is_in_slow_start};
 use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
@@ -15,19 +13,14 @@ use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::health::overrides::NodeSelector;
 
-/// The parts of the compiled configuration's JSON form that routing depends on.
-const ROUTING_SECTIONS: [&str; 4] = ["services", "policies", "checks", "clusters"];
-
 /// What the running server has reported about itself.
 pub(crate) struct LiveServer {
     state: LiveState,
-    /// The server's compiled configuration.
-    plan: Value,
 }
 
 impl LiveServer {
     pub(crate) fn fetch(server: &ControlClient) -> Result<LiveServer, String> {
-        Ok(LiveServer { state: server.get_typed("/live-state")?, plan: server.get_typed("/plan")? })
+        Ok(LiveServer { state: server.get_typed("/live-state")? })
     }
 
     pub(crate) fn inventory_nodes(&self) -> StoredNodes {
@@ -52,7 +45,7 @@ impl LiveServer {
         old: &Arc<Plan>,
         new: &Arc<Plan>,
     ) -> (SimulationBaseline, LiveNotes) {
-        if self.is_running(new) {
+        if self.is_running(new) == Some(true) {
             return self.start_simulation(new, &[]);
         }
 
@@ -83,31 +76,17 @@ impl LiveServer {
         simulation.snapshot.pools.iter().any(|pools| is_in_slow_start(pools))
     }
 
-    /// Adds a warning if the server is not running the [`ROUTING_SECTIONS`] of `plan`. `subject` names `plan`
-    /// in the warning.
+    /// Adds a warning if the server runs other settings than those of `plan`. `subject` names `plan` in the warning.
     pub(crate) fn check_configuration(&self, plan: &Plan, subject: &str, notes: &mut LiveNotes) {
-        if !self.is_running(plan) {
+        if self.is_running(plan) == Some(false) {
             notes.add_warning(format!(
                 "this prediction uses {subject}, which differs from the configuration that the server is running"
             ));
         }
     }
 
-    fn is_running(&self, plan: &Plan) -> bool {
-        // Both sides must pass through the parser, which can change the last digit of a number.
-        let mut local: Value = serde_json::from_str(&plan.to_json(None).to_string()).unwrap_or_default();
-        let mut running = self.plan.clone();
-        // Nodes that come and go at runtime are not configuration.
-        let clusters = plan.inventory.clusters.iter().enumerate();
-        for (index, _) in
-            clusters.filter(|(_, cluster)| cluster.discovery.is_some() || cluster.writer.is_some())
-        {
-            for json in [&mut local, &mut running] {
-                if let Some(nodes) = json.pointer_mut(&format!("/clusters/{index}/nodes")) {
-                    *nodes = Value::Null;
-                }
-            }
-        }
-        ROUTING_SECTIONS.into_iter().all(|section| local[section] == running[section])
+    /// Returns `None` if the server does not report its settings.
+    fn is_running(&self, plan: &Plan) -> Option<bool> {
+        self.state.settings.as_ref().map(|running| *running == plan.settings_digest())
     }
 }

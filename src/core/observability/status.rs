@@ -290,8 +290,6 @@ pub struct NameserverStatus {
     pub clock_ahead_s: f64,
     /// The commit of the nameserver's configuration.
     pub commit: Option<String>,
-    /// The digest of the nameserver's configuration.
-    pub files: String,
     /// The digest of the nameserver's zone records and the networks in its rules, or an empty string if it is unknown.
     pub zone_records: String,
     /// The digest of the nameserver's effective settings, or an empty string if it is unknown.
@@ -310,9 +308,7 @@ pub struct NameserverStatus {
 impl NameserverStatus {
     pub fn has_same_config(&self, other: &NameserverStatus) -> bool {
         let agree = |ours: &str, theirs: &str| ours.is_empty() || theirs.is_empty() || ours == theirs;
-        self.files == other.files
-            && agree(&self.zone_records, &other.zone_records)
-            && agree(&self.settings, &other.settings)
+        agree(&self.zone_records, &other.zone_records) && agree(&self.settings, &other.settings)
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) struct Fleet {
 #[derive(Default)]
 struct HeartbeatCache {
     renewal_checked_at: Option<Instant>,
-    config_digest: Option<(Arc<Plan>, [u64; 2])>,
+    rule_networks_digest: Option<(Arc<Plan>, u64)>,
 }
 
 /// Joins the fleet, retrying until credentials are available, and participates until the server shuts down.

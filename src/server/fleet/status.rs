@@ -10,9 +10,7 @@ use super::{Fleet, HeartbeatCache};
 use steerdns_core::base::metrics::{self, Exposition};
 use steerdns_core::base::text::format_count;
 use steerdns_core::base::time::format_date;
-use steerdns_core::fleet::local::consistency::{
-    RecordDigests, SummaryInputs, config_digest, rule_networks_digest,
-};
+use steerdns_core::fleet::local::consistency::{RecordDigests, SummaryInputs, rule_networks_digest};
 use steerdns_core::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
@@ -24,14 +22,13 @@ const RENEWAL_GRACE_PERIOD: Duration = Duration::from_secs(60 * 86_400);
 impl Fleet {
     pub(super) async fn publish_summary(&self, cache: &mut HeartbeatCache) {
         let snapshot = arc_swap::Guard::into_inner(self.shared.snapshot_cell.load());
-        if cache.config_digest.as_ref().is_none_or(|(plan, _)| !plan.is_from_same_load(&snapshot.plan)) {
+        if cache.rule_networks_digest.as_ref().is_none_or(|(plan, _)| !plan.is_from_same_load(&snapshot.plan))
+        {
             let plan = Arc::clone(&snapshot.plan);
-            let digest =
-                tokio::task::spawn_blocking(move || [config_digest(&plan), rule_networks_digest(&plan)])
-                    .await;
-            cache.config_digest = digest.ok().map(|digest| (Arc::clone(&snapshot.plan), digest));
+            let digest = tokio::task::spawn_blocking(move || rule_networks_digest(&plan)).await;
+            cache.rule_networks_digest = digest.ok().map(|digest| (Arc::clone(&snapshot.plan), digest));
         }
-        let Some((_, [config_digest, rule_networks_digest])) = cache.config_digest else { return };
+        let Some((_, rule_networks_digest)) = cache.rule_networks_digest else { return };
         let databases = self.shared.stats.state.database_ages();
         let databases = databases.iter().map(|database| {
             let name = database.name.rsplit('/').next().unwrap_or_default();
@@ -39,7 +36,6 @@ impl Fleet {
         });
         let geoip_checksums = self.shared.stats.state.geo_sources().checksums().collect();
         let inputs = SummaryInputs {
-            config_digest,
             rule_networks_digest,
             geoip_checksums,
             databases: databases.collect(),

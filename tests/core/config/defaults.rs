@@ -248,9 +248,3 @@ fn each_dynamic_name_pattern_gets_the_ttl_that_its_check_needs() {
     assert_eq!(derived.settings.settings_digest, written.settings.settings_digest);
     assert_eq!(ttls(&load_dynamic(&format!("{keys}service.ttl = '9s'"))), [9, 9, 9]);
 }
-
-/// A fleet member that runs 0.6.0 compares a digest of this JSON.
-#[test]
-fn compiled_configuration_still_has_the_edition() {
-    assert_eq!(load("", WEB, PLAY).unwrap().to_json(None)["edition"], 2);
-}

@@ -171,8 +171,8 @@ fn problems_have_pages_and_a_search() {
 #[test]
 fn unreachable_nameservers_come_first_and_differences_are_named() {
     let servers = json!([
-        { "server": "ns1", "heard": true, "files": "a", "version": "0.2.0" },
-        { "server": "ns2", "heard": true, "files": "b", "lacks": 2, "version": "0.1.0" },
+        { "server": "ns1", "heard": true, "settings": "a", "version": "0.2.0" },
+        { "server": "ns2", "heard": true, "settings": "b", "lacks": 2, "version": "0.1.0" },
         { "server": "ns3", "heard": false },
     ]);
     let page = render(&json!({ "fleet": { "differ": ["files"], "servers": servers } }), "");

@@ -93,3 +93,23 @@ fn explain_warns_if_it_cannot_get_the_state_of_a_server() {
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success() && stderr.contains("WARNING: this prediction ignores"), "{stderr}");
 }
+
+#[test]
+fn live_drill_warns_about_a_share_that_is_not_applied_but_not_about_a_comment() {
+    let fixture = ServerFixture::new();
+    let write_share = |comment: &str, sin: u8| {
+        let policy = format!("{comment}\n[policy.split]\nshare = {{ sin = {sin}, fra = {} }}\n", 100 - sin);
+        fixture.write_file("zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], &policy));
+    };
+    write_share("", 90);
+    let server = fixture.start_warm_server();
+    let warns = || {
+        let drill = run_json(&server, &["drill", "--kill", "fra", "--live"]);
+        has_warning(&drill, "differs from the configuration that the server is running")
+    };
+
+    write_share("# a comment", 90);
+    assert!(!warns());
+    write_share("", 10);
+    assert!(warns());
+}

@@ -27,8 +27,6 @@ use crate::topology::geo::location::Prefix;
 
 /// The answer to `version.bind`.
 pub const VERSION: &str = concat!("steerdns ", env!("CARGO_PKG_VERSION"));
-/// The value of the `edition` fields in the API and in gossip. Without it, a peer that runs 0.6.0 reports a difference.
-pub(crate) const EDITION: u8 = 2;
 
 /// The validated and linked configuration from which a Plan is compiled.
 #[derive(Clone, Debug, Default)]

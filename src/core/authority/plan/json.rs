@@ -1,25 +1,26 @@
 //! Serializes the Plan as JSON: the configuration as this server understood it. Contains no secrets and no
 //! health status.
 
-use std::time::Duration;
-
 use serde_json::{Map as Object, Value, json};
 
-use super::input::{EDITION, GitCommit};
+use super::input::GitCommit;
 use super::zones::ServedZone;
 use super::{Plan, RoutingMap};
 use crate::health::check::{CheckKind, HealthCheck};
-use crate::steering::distance::DistanceModel;
-use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder};
+use crate::steering::rules::{ClientMatch, Policy, PolicyRule, RuleOrder, ShareId};
 use crate::steering::service::{AllDownAction, Ipv6Mode, Service};
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, Node, StaticOverride};
 use crate::topology::discovery::NodeDiscovery;
 
 impl Plan {
+    /// Identifies the [effective settings](super::effective_settings), for predictions and the members of a fleet.
+    pub fn settings_digest(&self) -> String {
+        format!("{:016x}", self.settings.settings_digest)
+    }
+
     pub fn to_json(&self, commit: Option<&GitCommit>) -> Value {
         let list = |values: Vec<Value>| Value::Array(values);
         json!({
-            "edition": EDITION,
             "commit": commit.map(|commit| json!({
                 "id": &*commit.id, "modified": commit.is_modified,
             })),
@@ -41,28 +42,47 @@ impl Plan {
     }
 
     fn service_to_json(&self, service: &Service) -> Value {
+        let Service {
+            owner,
+            backup,
+            policy,
+            policy_key: _,
+            check,
+            ttl_secs,
+            answers,
+            all_down,
+            ipv6,
+            sticky,
+            failback,
+            demand,
+            detect_within,
+            spread_answers,
+            is_exposed,
+        } = service;
+
         let mut json = json!({
-            "service": service.owner.to_string(),
-            "policy": &*self.policy(service.policy).key,
-            "check": self.check_name(service.check),
-            "ttl_s": service.ttl_secs,
-            "answers": service.answers.max_addresses,
-            "all_down": match service.all_down {
+            "service": owner.to_string(),
+            "policy": &*self.policy(*policy).key,
+            "check": self.check_name(*check),
+            "ttl_s": ttl_secs,
+            "answers": answers.max_addresses,
+            "spread_answers": spread_answers,
+            "all_down": match all_down {
                 AllDownAction::ServeAll => json!("serve-all"),
                 AllDownAction::ServFail => json!("servfail"),
-                AllDownAction::Fallback(id) => json!({ "fallback": &*self.inventory.cluster(id).key }),
+                AllDownAction::Fallback(id) => json!({ "fallback": &*self.inventory.cluster(*id).key }),
             },
-            "ipv6": if service.ipv6 == Some(Ipv6Mode::Off) { "off" } else { "far" },
-            "sticky": service.sticky,
-            "failback": service.failback.keyword(),
-            "demand": service.demand,
-            "detect_within_s": service.detect_within.map(|within| within.as_secs_f64()),
-            "exposed": service.is_exposed,
+            "ipv6": if *ipv6 == Some(Ipv6Mode::Off) { "off" } else { "far" },
+            "sticky": sticky,
+            "failback": failback.keyword(),
+            "demand": demand,
+            "detect_within_s": detect_within.map(|within| within.as_secs_f64()),
+            "exposed": is_exposed,
         });
-        if let Some(backup) = &service.backup {
+        if let Some(backup) = backup {
             json["backup"] = backup.to_string().into();
         }
-        if service.answers.follows_weights {
+        if answers.follows_weights {
             json["answers_follow_weights"] = true.into();
         }
         json
@@ -70,25 +90,38 @@ impl Plan {
 
     /// The table of measured RTTs appears only as a row count.
     fn policy_to_json(&self, policy: &Policy) -> Value {
-        let mut json = json!({
-            "policy": &*policy.key,
-            "clusters": self.cluster_keys(&policy.clusters),
-            "rules": policy.rules.iter().map(|rule| self.rule_to_json(rule)).collect::<Vec<_>>(),
-            "spread": { "ipv4": policy.spread.ipv4, "ipv6": policy.spread.ipv6 },
-            "ecs": policy.ecs,
-            "measured": policy.rtt_rows.len(),
-            "rtt_margin_s": policy.rtt_margin.as_secs_f64(),
-            "quality": policy.quality,
-        });
-        // Fleet members hash this JSON, so settings that earlier releases lack appear only if they are used.
-        if policy.distance != DistanceModel::GreatCircle {
-            json["distance"] = policy.distance.keyword().into();
-        }
-        json
+        let Policy {
+            key,
+            clusters,
+            rules,
+            shares: _,
+            default_share,
+            spread,
+            ecs,
+            distance,
+            rtt_rows,
+            learned_table: _,
+            rtt_margin,
+            quality,
+            vantages: _,
+        } = policy;
+
+        json!({
+            "policy": &**key,
+            "clusters": self.cluster_keys(clusters),
+            "rules": rules.iter().map(|rule| self.rule_to_json(policy, rule)).collect::<Vec<_>>(),
+            "share": default_share.map(|id| share_to_json(policy, id)),
+            "spread": { "ipv4": spread.ipv4, "ipv6": spread.ipv6 },
+            "ecs": ecs,
+            "distance": distance.keyword(),
+            "measured": rtt_rows.len(),
+            "rtt_margin_s": rtt_margin.as_secs_f64(),
+            "quality": quality,
+        })
     }
 
     /// Clusters that are ordered among themselves by distance become a nested array.
-    fn rule_to_json(&self, rule: &PolicyRule) -> Value {
+    fn rule_to_json(&self, policy: &Policy, rule: &PolicyRule) -> Value {
         let (order_key, clusters) = match &rule.order {
             RuleOrder::Prefer(clusters) => ("prefer", clusters),
             RuleOrder::Only(clusters) => ("only", clusters),
@@ -98,7 +131,12 @@ impl Plan {
             let group: Vec<Value> = ranked.drain(range.clone()).collect();
             ranked.insert(range.start, group.into());
         }
-        json!({ "from": client_match_to_json(&rule.clients), order_key: ranked })
+
+        let mut json = json!({ "from": client_match_to_json(&rule.clients), order_key: ranked });
+        if let Some(id) = rule.share {
+            json["share"] = share_to_json(policy, id);
+        }
+        json
     }
 
     fn check_to_json(&self, check: &HealthCheck) -> Value {
@@ -122,26 +160,46 @@ impl Plan {
     }
 
     fn cluster_to_json(&self, cluster: &Cluster) -> Value {
-        let mut description = json!({
-            "cluster": &*cluster.key,
-            "region": cluster.region.as_deref(),
-            "place": cluster.location.map(|location| [location.lat(), location.lon()]),
-            "target": cluster.target.as_ref().map(ToString::to_string),
-            "capacity": cluster.capacity,
-            "check": self.check_name(cluster.check),
-            "min_nodes": cluster.min_nodes,
-            "ramp_s": Duration::as_secs_f64(&cluster.slow_start),
-            "failback": cluster.failback.keyword(),
-            "override": cluster.static_override.as_ref().map(override_to_json),
-            "nodes": cluster.nodes.iter().map(|node| node_to_json(node, !cluster.is_external())).collect::<Vec<_>>(),
+        let Cluster {
+            key,
+            location,
+            country,
+            target,
+            region,
+            capacity,
+            is_elastic: _,
+            capacity_per_node,
+            check,
+            min_nodes,
+            slow_start,
+            failback,
+            static_override,
+            nodes,
+            discovery,
+            writer: _,
+        } = cluster;
+
+        let mut json = json!({
+            "cluster": &**key,
+            "region": region.as_deref(),
+            "place": location.map(|location| [location.lat(), location.lon()]),
+            "country": country.map(|country| country.to_string()),
+            "target": target.as_ref().map(ToString::to_string),
+            "capacity": capacity,
+            "check": self.check_name(*check),
+            "min_nodes": min_nodes,
+            "ramp_s": slow_start.as_secs_f64(),
+            "failback": failback.keyword(),
+            "override": static_override.as_ref().map(override_to_json),
+            "nodes": nodes.iter().map(|node| node_to_json(node, !cluster.is_external())).collect::<Vec<_>>(),
         });
-        if let Some(discovery) = &cluster.discovery {
-            description["inventory"] = discovery_to_json(discovery);
+        if let Some(discovery) = discovery {
+            json["inventory"] = discovery_to_json(discovery);
         }
-        if let Some(capacity) = cluster.capacity_per_node {
-            description["capacity_per_node"] = capacity.into();
+        if let Some(capacity) = *capacity_per_node {
+            json["capacity_per_node"] = capacity.into();
         }
-        description
+        json
     }
 
     fn map_to_json(&self, map: &RoutingMap) -> Value {
@@ -152,6 +210,12 @@ impl Plan {
             "octets": map.policy_map.memory_bytes(),
         })
     }
+}
+
+/// Returns the percentage of each group.
+fn share_to_json(policy: &Policy, id: ShareId) -> Value {
+    let groups = policy.shares[usize::from(id.0)].groups.iter();
+    groups.map(|group| (group.name.to_string(), group.buckets.len() as f64 / 10.0)).collect()
 }
 
 fn zone_to_json(zone: &ServedZone) -> Value {

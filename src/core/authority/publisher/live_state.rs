@@ -27,6 +27,8 @@ use crate::topology::membership::Memberships;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LiveState {
+    /// The [digest](Plan::settings_digest) of the running configuration, if the server reports it.
+    pub settings: Option<String>,
     /// The health of each node address under each health check.
     pub targets: Vec<LiveTargetHealth>,
     /// The runtime overrides that are in effect. Later ones take precedence.
@@ -160,6 +162,7 @@ impl Publisher {
         }
 
         LiveState {
+            settings: Some(self.plan.settings_digest()),
             targets: self.health.export_health(&self.plan.settings.vantages, now),
             overrides: overrides.collect(),
             failbacks: failbacks.collect(),

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::outbound::has_command;
 use super::{LocalMember, REGION_KEY, to_json};
 use crate::authority::plan::Plan;
-use crate::authority::plan::input::EDITION;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::metrics::{self, Exposition};
 use crate::base::text::format_list;
@@ -37,8 +36,6 @@ const VERDICT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The parts of a member's summary that are not in its snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct SummaryInputs {
-    /// See [`config_digest`].
-    pub config_digest: u64,
     /// See [`rule_networks_digest`].
     pub rule_networks_digest: u64,
     /// The checksums of the GeoIP databases and geofeeds.
@@ -76,7 +73,7 @@ const ASPECTS: [(&str, &str, &[ComparedValue]); 3] = [
         "files",
         "configuration",
         &[
-            |summary| format!("{} {:?}", summary.files, summary.serials),
+            |summary| format!("{:?}", summary.serials),
             |summary| summary.zone_records.clone(),
             |summary| summary.settings.clone(),
         ],
@@ -85,34 +82,7 @@ const ASPECTS: [(&str, &str, &[ComparedValue]); 3] = [
     ("verdicts", "node health status", &[|summary| summary.verdicts.clone()]),
 ];
 
-/// Returns the digest that fleet members on 0.6.0 compare, so its inputs must not change. It covers only some
-/// settings, and excludes routing maps, nodes added by DNS UPDATE or by inventories, and zone serials that each server
-/// generates itself. This is slow with thousands of services.
-pub fn config_digest(plan: &Plan) -> u64 {
-    let mut json = plan.to_json(None);
-    // The maps also depend on the GeoIP databases.
-    json["maps"] = Value::Null;
-    let clusters = json["clusters"].as_array_mut().into_iter().flatten().zip(&plan.inventory.clusters);
-    for (cluster_json, cluster) in clusters {
-        if cluster.writer.is_some() {
-            cluster_json["nodes"] = Value::Null;
-        } else if let Some(nodes) = cluster_json["nodes"].as_array_mut() {
-            // The configured nodes come first.
-            nodes.truncate(cluster.configured_nodes().count());
-        }
-    }
-    if let Some(zones) = json["zones"].as_array_mut() {
-        for (zone, served) in zones.iter_mut().zip(&plan.served_zones) {
-            if served.has_generated_serials() {
-                zone["serial"] = Value::Null;
-            }
-        }
-    }
-    let vantages = plan.policies.first().map(|policy| &policy.vantages);
-    stable_digest([format!("{json} {:?} {vantages:?}", plan.settings.vantages).as_bytes()])
-}
-
-/// Digests the networks in routing rules, which [`config_digest`] only counts.
+/// Digests the networks in routing rules. This is slow with large prefix files.
 pub fn rule_networks_digest(plan: &Plan) -> u64 {
     let rules = plan.policies.iter().flat_map(|policy| &policy.rules);
     let networks: Vec<String> =
@@ -140,7 +110,7 @@ fn verdicts_digest(snapshot: &Snapshot) -> u64 {
 
 fn latest_summary(peer: &FleetMember) -> &MemberSummary {
     let newest = &peer.unconfirmed_state().summary;
-    if newest.files.is_empty() { &peer.state().summary } else { newest }
+    if newest.settings.is_empty() { &peer.state().summary } else { newest }
 }
 
 impl LocalMember {
@@ -159,10 +129,8 @@ impl LocalMember {
         self.summary = MemberSummary {
             version: plan.settings.version.clone(),
             commit: snapshot.commit.as_ref().map(ToString::to_string),
-            edition: EDITION,
-            files: format!("{:016x}", inputs.config_digest),
             zone_records: format!("{zone_records:016x}"),
-            settings: format!("{:016x}", plan.settings.settings_digest),
+            settings: plan.settings_digest(),
             geoip: format!("{:016x}", stable_digest([format!("{:?}", inputs.geoip_checksums).as_bytes()])),
             databases: inputs.databases,
             serials: serials.map(|zone| (zone.origin.to_string(), zone.serial)).collect(),
@@ -202,6 +170,7 @@ impl LocalMember {
             if let Some(fields) = json.as_object_mut() {
                 fields.remove("effective_settings");
             }
+            json["files"] = summary.settings.as_str().into();
             json["settings"] = summary.settings.as_str().into();
             json["server"] = name.into();
             json["region"] = region.into();
@@ -363,7 +332,7 @@ impl LocalMember {
         let alive = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.is_alive(now) && !peer.state().summary.files.is_empty());
+            .filter(|(_, peer)| peer.is_alive(now) && !peer.state().summary.settings.is_empty());
         let summaries = alive.map(|(name, peer)| (name, &peer.state().summary));
         let mut groups: BTreeMap<String, Vec<Arc<str>>> = BTreeMap::new();
         for (name, summary) in summaries.chain([(&self.settings.name, &self.summary)]) {
@@ -373,27 +342,5 @@ impl LocalMember {
         let mut groups: Vec<Vec<Arc<str>>> = groups.into_values().collect();
         groups.sort_by_key(|names| Reverse(names.len()));
         groups.into_iter().skip(1).flatten().collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::topology::cluster::{Cluster, Inventory, Node, NodeOrigin};
-    use crate::topology::geo::location::GeoPoint;
-
-    #[test]
-    fn config_digest_ignores_the_nodes_from_an_inventory() {
-        let digest = |origins: &[NodeOrigin]| {
-            let nodes = origins.iter().enumerate().map(|(index, origin)| Node {
-                origin: *origin,
-                ..Node::new(&format!("sin-{index}"), Vec::new())
-            });
-            let clusters = vec![Cluster::new("sin", GeoPoint::new(1.35, 103.82).unwrap(), nodes.collect())];
-            config_digest(&Plan { inventory: Inventory { clusters }, ..Plan::default() })
-        };
-        let configured = digest(&[NodeOrigin::Configured]);
-        assert_eq!(configured, digest(&[NodeOrigin::Configured, NodeOrigin::Listed, NodeOrigin::Draining]));
-        assert_ne!(configured, digest(&[NodeOrigin::Configured, NodeOrigin::Configured]));
     }
 }

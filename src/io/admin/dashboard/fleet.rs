@@ -55,7 +55,7 @@ fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: 
     if server.lacks > 0 {
         differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
     }
-    if !server.files.is_empty() && !server.has_same_config(local) {
+    if !server.has_same_config(local) {
         differences.push(format!("different {}", FleetStatus::difference_label("files")));
     }
     for (what, theirs, ours) in [

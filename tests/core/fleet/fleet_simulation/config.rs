@@ -5,7 +5,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use steerdns_core::authority::plan::Plan;
-use steerdns_core::fleet::local::consistency::config_digest;
 use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::eviction::hook::EvictionHook;
 
@@ -59,15 +58,13 @@ cluster.lon = { place = [51.51, -0.13], node = { lon-1 = ["2001:db8:1::1"] } }
 
 pub(super) struct ConfigVersion {
     pub(super) plan: Arc<Plan>,
-    pub(super) digest: u64,
     pub(super) hooks: Vec<Arc<EvictionHook>>,
 }
 
 impl ConfigVersion {
     pub(super) fn load(files: &MemoryFiles) -> Arc<ConfigVersion> {
         let loaded = files.load().unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
-        let digest = config_digest(&loaded.plan);
-        Arc::new(ConfigVersion { plan: Arc::new(loaded.plan), digest, hooks: loaded.eviction_hooks })
+        Arc::new(ConfigVersion { plan: Arc::new(loaded.plan), hooks: loaded.eviction_hooks })
     }
 }
 

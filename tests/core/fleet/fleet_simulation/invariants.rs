@@ -350,7 +350,7 @@ fn served_state(process: &Process) -> ServedState {
     let overrides = process.snapshot.overrides.iter().filter(|runtime| runtime.until.is_none());
     let overrides = overrides.map(|runtime| (runtime.target.to_string(), runtime.reason.parse().unwrap()));
     let records = process.journal.rrsets().fold(0, |set, write| set | record_bit(&write.key.owner));
-    (overrides.collect(), records, process.config.digest)
+    (overrides.collect(), records, process.config.plan.settings.settings_digest)
 }
 
 fn record_bit(owner: &Name) -> RecordSet {
