@@ -8,6 +8,7 @@ use crate::clusters::policies::parse_client_match;
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader, enforce_max_count, parse_document};
 use crate::schema;
+use crate::schema::keywords;
 use crate::text::networks;
 use crate::text::values::parse_name_in_zone;
 use steerdns_core::authority::impact::client_weights::SlotSource;
@@ -18,8 +19,6 @@ use steerdns_core::topology::cluster::IpFamily;
 
 /// Maximum number of expectations per zone; each is evaluated on every load.
 const EXPECTATIONS_MAX: usize = 10_000;
-
-const TYPES: [(&str, IpFamily); 2] = [("A", IpFamily::V4), ("AAAA", IpFamily::V6)];
 
 /// A parsed expectation with its source spans.
 #[derive(Clone, Debug)]
@@ -70,7 +69,7 @@ fn parse_expectation(value: &ConfigValue<'_>, origin: &Name) -> Option<RawExpect
             diagnostics,
         )
     });
-    let family = table.take_enum("type", &TYPES);
+    let family = table.take_enum("type", &keywords::ADDRESS_TYPES);
 
     let clients = take_exactly_one(&mut table, ["client", "resolver"]);
     let clients = clients.and_then(|(key, value)| {

@@ -6,6 +6,7 @@ use super::checks::parse_header;
 use super::nodes::RawNode;
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::schema::keywords;
 use crate::text::networks::parse_prefix;
 use crate::text::url::{HttpUrl, is_loopback_host};
 use crate::text::values::take_resolvers;
@@ -47,7 +48,7 @@ pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
     let nodes_max = max.as_ref().and_then(|max| max.parse_integer::<usize>());
     let interval = table.take_duration("interval");
     let drain_time = table.take_duration("drain");
-    let probes_listed_port = table.take_enum("probe_port", &[("check", false), ("list", true)]);
+    let probes_listed_port = table.take_enum("probe_port", &keywords::PROBES_LISTED_PORT);
     table.finish();
     if networks.is_empty() {
         return None;
@@ -169,7 +170,7 @@ fn parse_dns_source(
 ) -> Option<DiscoverySource> {
     let text = value.parse_non_empty_string()?;
     let is_srv = match record_type {
-        Some(record_type) => record_type.parse_enum(&[("address", false), ("srv", true)])?,
+        Some(record_type) => record_type.parse_enum(&keywords::LOOKS_UP_SRV)?,
         None => text.starts_with('_'),
     };
     let is_hostname = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::SourceSpan;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::schema::keywords;
 use steerdns_core::authority::plan::access::{AdminRole, ReadPolicy};
 
 /// The parsed access settings of the admin listener. Token files have not been read.
@@ -27,8 +28,8 @@ pub struct RawAdminToken {
 
 pub(super) fn parse_admin_access(table: &mut TableReader<'_>) -> RawAdminAccess {
     let read = table.take("read");
-    let policies = [("anyone", ReadPolicy::Anyone), ("token", ReadPolicy::Token)];
-    let read_policy = read.as_ref().and_then(|value| value.parse_enum(&policies)).unwrap_or_default();
+    let read_policy =
+        read.as_ref().and_then(|value| value.parse_enum(&keywords::READ_POLICIES)).unwrap_or_default();
     let read_auth_span = if read_policy == ReadPolicy::Token { read.map(|value| value.span) } else { None };
 
     let push = table.take("push_token_file").and_then(|value| value.parse_path());

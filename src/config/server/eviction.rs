@@ -15,7 +15,7 @@ use steerdns_core::observability::eviction::request;
 
 /// Maximum number of hooks. Each one tracks all nodes that it selects.
 const HOOKS_MAX: usize = 64;
-const KINDS: [(&str, ReceiverKindTag); 2] =
+pub(crate) const KINDS: [(&str, ReceiverKindTag); 2] =
     [("webhook", ReceiverKindTag::Webhook), ("exec", ReceiverKindTag::Exec)];
 const HOOK_BODY: BodyTemplateSpec = BodyTemplateSpec {
     placeholders: &request::PLACEHOLDERS,

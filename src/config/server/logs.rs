@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::diagnostic::{Diagnostic, SourceFile};
 use crate::document::{TableReader, parse_document};
 use crate::schema;
+use crate::schema::keywords;
 use crate::text::values::parse_peer_address;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -82,7 +83,7 @@ pub enum DnstapEndpoint {
     Tcp(SocketAddr),
 }
 
-const LEVELS: [(&str, LogLevel); 5] = [
+pub(crate) const LEVELS: [(&str, LogLevel); 5] = [
     ("error", LogLevel::Error),
     ("warn", LogLevel::Warn),
     ("info", LogLevel::Info),
@@ -90,7 +91,7 @@ const LEVELS: [(&str, LogLevel); 5] = [
     ("trace", LogLevel::Trace),
 ];
 
-const FORMATS: [(&str, LogFormat); 4] = [
+pub(crate) const FORMATS: [(&str, LogFormat); 4] = [
     ("auto", LogFormat::Auto),
     ("text", LogFormat::Text),
     ("json", LogFormat::Json),
@@ -117,7 +118,7 @@ fn parse_query_log(mut table: TableReader<'_>) -> QueryLogConfig {
     let queries = QueryLogConfig {
         sample: table.take_number("sample"),
         per_second: table.take_integer("per_second"),
-        full_addresses: table.take_enum("addresses", &[("cut", false), ("whole", true)]),
+        full_addresses: table.take_enum("addresses", &keywords::LOGS_FULL_ADDRESSES),
     };
     table.finish();
     queries

@@ -155,33 +155,62 @@ impl ServerConfig {
 
     /// Returns the settings that differ in `other` and take effect only after a restart.
     pub fn changes_requiring_restart(&self, other: &ServerConfig) -> Vec<&'static str> {
+        // A new field fails to compile until it is either compared or marked as reloadable with `_`.
+        let ServerConfig {
+            listen,
+            state,
+            udp,
+            tcp,
+            https,
+            admin,
+            log,
+            fleet,
+            git,
+            user,
+            edns_size,
+            zones: _,
+            nsid: _,
+            proxy_allow: _,
+            ecs_distrust: _,
+            geoip: _,
+            minimal_responses: _,
+            rrl: _,
+            cookies: _,
+            keys: _,
+            transfer: _,
+            shutdown_delay: _,
+            explain_allow: _,
+            isolation: _,
+            resolvers: _,
+            access: _,
+            working_copy: _,
+            check_secrets: _,
+            reload: _,
+            dnstap: _,
+            alert: _,
+            evict: _,
+        } = self;
+
         let changed = [
-            ("`listen`", self.listen != other.listen),
-            ("`state`", self.state != other.state),
-            ("`[udp]`", self.udp != other.udp),
-            ("`[tcp]`", self.tcp != other.tcp),
-            (
-                "`[https]`",
-                self.https.as_ref().map(|https| &https.value)
-                    != other.https.as_ref().map(|https| &https.value),
-            ),
-            ("`[admin]`", self.admin != other.admin),
-            ("`log.format`", self.log.format != other.log.format),
-            (
-                "`[fleet]`",
-                self.fleet.as_ref().map(|fleet| &fleet.value)
-                    != other.fleet.as_ref().map(|fleet| &fleet.value),
-            ),
-            ("`[git]`", self.git.as_ref().map(|git| &git.value) != other.git.as_ref().map(|git| &git.value)),
-            (
-                "`user`",
-                self.user.as_ref().map(|user| &user.value) != other.user.as_ref().map(|user| &user.value),
-            ),
+            ("`listen`", *listen != other.listen),
+            ("`state`", *state != other.state),
+            ("`[udp]`", *udp != other.udp),
+            ("`[tcp]`", *tcp != other.tcp),
+            ("`[https]`", without_span(https) != without_span(&other.https)),
+            ("`[admin]`", *admin != other.admin),
+            ("`log.format`", log.format != other.log.format),
+            ("`[fleet]`", without_span(fleet) != without_span(&other.fleet)),
+            ("`[git]`", without_span(git) != without_span(&other.git)),
+            ("`user`", without_span(user) != without_span(&other.user)),
             // Buffers are allocated at startup, so only a larger size needs a restart.
-            ("`edns.size`", self.edns_size.max(BUFFER_BYTES_MIN) < other.edns_size),
+            ("`edns.size`", (*edns_size).max(BUFFER_BYTES_MIN) < other.edns_size),
         ];
         changed.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()
     }
+}
+
+fn without_span<T>(setting: &Option<SpannedValue<T>>) -> Option<&T> {
+    setting.as_ref().map(|setting| &setting.value)
 }
 
 /// The system user and group that the server runs as.

@@ -70,7 +70,7 @@ impl PartialEq for XdpConfig {
 impl Eq for XdpConfig {}
 
 /// The values of `udp.engine`. `None` selects XDP in front of the default engine.
-const ENGINES: [(&str, Option<UdpEngine>); 5] = [
+pub(crate) const ENGINES: [(&str, Option<UdpEngine>); 5] = [
     ("auto", Some(UdpEngine::Auto)),
     ("mmsg", Some(UdpEngine::Mmsg)),
     ("portable", Some(UdpEngine::Portable)),

@@ -145,7 +145,7 @@ fn resolve_address_families(
     // An external target has whatever addresses its host name resolves to.
     let (with_ipv6, without_ipv6): (Vec<_>, Vec<_>) =
         policy.clusters.iter().filter(is_internal).partition(has_family(IpFamily::V6));
-    match service.raw.ipv6 {
+    match service.raw.common.ipv6 {
         Some(Ipv6Mode::Off) => {}
         None if !with_ipv6.is_empty() && !without_ipv6.is_empty() => {
             let verb = if without_ipv6.len() == 1 { "has" } else { "have" };
@@ -201,7 +201,7 @@ fn require_health_checks(
     config: &ParsedConfig,
     diagnostics: &mut Vec<Diagnostic>,
 ) {
-    if service.raw.check.is_some() {
+    if service.raw.common.check.is_some() {
         return;
     }
     let clusters = policy.clusters.iter().copied().chain(service.fallback());

@@ -36,8 +36,12 @@ struct DetectionLimits {
 impl DetectionLimits {
     fn new(service: &ResolvedService<'_>, gossip_delay: Duration) -> DetectionLimits {
         let ttl = service.ttl();
-        let required =
-            service.raw.detect_within.as_ref().map_or(ttl, |limit| limit.value.saturating_sub(gossip_delay));
+        let required = service
+            .raw
+            .common
+            .detect_within
+            .as_ref()
+            .map_or(ttl, |limit| limit.value.saturating_sub(gossip_delay));
         DetectionLimits { goal: ttl.saturating_sub(gossip_delay).min(required), required }
     }
 
@@ -58,7 +62,7 @@ pub(super) fn derive_ttls(
     services: &mut [ResolvedService<'_>],
 ) {
     for service in services {
-        if service.raw.ttl_secs.is_some() || service.raw.detect_within.is_some() {
+        if service.raw.common.ttl_secs.is_some() || service.raw.common.detect_within.is_some() {
             continue;
         }
 

@@ -78,7 +78,7 @@ fn check_detection_bound(
     gossip_delay: Duration,
 ) -> Option<Diagnostic> {
     let ttl = service.ttl();
-    let detect_within = service.raw.detect_within.as_ref();
+    let detect_within = service.raw.common.detect_within.as_ref();
     let worst_case = DetectionBound::worst_case(check);
     let total = worst_case.total() + gossip_delay;
     if total <= detect_within.map_or(ttl, |limit| limit.value) {

@@ -129,7 +129,7 @@ fn resolve_dynamic_zone(
     let RawDynamicConfig { networks, records_max, load_balancers, .. } = raw.clone();
     let service = |service: &RawService| DynamicService {
         pattern: service.owner.value.clone(),
-        ipv6: service.ipv6,
+        ipv6: service.common.ipv6,
         has_own_check: raw.checked_patterns.contains(&service.owner.value),
         has_probes_per_name: false,
         clusters: Vec::new(),

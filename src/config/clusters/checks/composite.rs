@@ -5,11 +5,10 @@ use std::sync::Arc;
 use crate::diagnostic::{Diagnostic, SourceSpan};
 use crate::document::{SpannedValue, TableReader};
 use crate::schema::check_kind::CompositeMode;
+use steerdns_core::authority::plan::effective_settings::TIMING_KEYS;
 use steerdns_core::base::text::format_list;
 
 const MEMBERS_MAX: usize = 16;
-/// Keys that apply only to checks that send probes. They are rejected in composite checks.
-const PROBE_ONLY_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold_down", "hold_down_max"];
 
 /// A parsed composite check whose members are still names.
 #[derive(Clone, Debug)]
@@ -77,7 +76,7 @@ pub(super) fn parse_composite_check(
         CompositeMode::AtLeast => count.unwrap_or(1),
     };
 
-    for probe_key in PROBE_ONLY_KEYS {
+    for probe_key in TIMING_KEYS {
         let message = format!("key `{probe_key}` is not valid for a composite check");
         let names: Vec<&str> = members.iter().map(|key| &*key.value).collect();
         let hint = match names.is_empty() {

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
+use crate::schema::keywords;
 use steerdns_core::health::check::{CheckKind, ProxyProtocol};
-
-const VERSIONS: [(&str, ProxyProtocol); 2] = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
 
 /// The files of a client certificate.
 #[derive(Clone, Debug)]
@@ -36,7 +35,7 @@ pub(super) fn parse_proxy_protocol(table: &mut TableReader<'_>, kind: &CheckKind
             return None;
         }
     }
-    table.take(NAME)?.parse_enum(&VERSIONS)
+    table.take(NAME)?.parse_enum(&keywords::PROXY_VERSIONS)
 }
 
 /// Returns `None` if there is no valid certificate path, or if this `kind` of check does not support TLS.

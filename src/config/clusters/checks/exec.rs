@@ -2,6 +2,7 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
+use crate::schema::keywords;
 use crate::text::wording::closest_match;
 use steerdns_core::base::text::format_list;
 use steerdns_core::health::check::{EXEC_VARIABLES, ExecCheck};
@@ -21,7 +22,7 @@ pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
     }
 
     let expected_statuses = expect.map(parse_expected_statuses).unwrap_or_default();
-    let unknown_is_failure = table.take_enum("unknown", &[("stands", false), ("fails", true)]);
+    let unknown_is_failure = table.take_enum("unknown", &keywords::UNKNOWN_IS_FAILURE);
     ExecCheck { command, load_label, unknown_is_failure, expected_statuses }
 }
 

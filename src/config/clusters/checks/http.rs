@@ -6,19 +6,16 @@ use super::expect::{parse_expected_response, parse_load_source};
 use super::request::{parse_request_headers, parse_request_host, parse_request_path};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
-use steerdns_core::health::check::{CheckTlsConfig, HttpCheck, HttpMethod, HttpVersion};
-
-const VERSIONS: [(&str, HttpVersion); 3] =
-    [("1.1", HttpVersion::Http1), ("2", HttpVersion::Http2), ("any", HttpVersion::Any)];
-const METHODS: [(&str, HttpMethod); 2] = [("GET", HttpMethod::Get), ("HEAD", HttpMethod::Head)];
+use crate::schema::keywords;
+use steerdns_core::health::check::{CheckTlsConfig, HttpCheck};
 
 /// Parses an `http` or `https` check, except for its TLS settings.
 pub(super) fn parse_http_check(table: &mut TableReader<'_>) -> HttpCheck {
-    let method = table.take_enum("method", &METHODS);
+    let method = table.take_enum("method", &keywords::HTTP_METHODS);
     let path = table.take("path").and_then(|value| parse_request_path(&value));
     let expect = parse_expected_response(table.take_table_or_default("expect"), method);
     HttpCheck {
-        version: table.take_enum("http", &VERSIONS),
+        version: table.take_enum("http", &keywords::HTTP_VERSIONS),
         method,
         path: path.unwrap_or_else(|| table.default_value("path", |default| Some(default.into()))),
         host: table.take("host").and_then(|value| parse_request_host(&value)),

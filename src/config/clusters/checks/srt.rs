@@ -3,6 +3,7 @@
 use super::publish::parse_publish_name;
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, TableReader};
+use crate::schema::keywords;
 use steerdns_core::health::check::{MAX_STREAMID_LEN, STREAM_PLACEHOLDER, SrtCheck, SrtRejectPolicy};
 
 /// A rejected connection fails the check by default, unless it requests no stream.
@@ -30,8 +31,7 @@ pub(super) fn parse_srt_check(table: &mut TableReader<'_>) -> SrtCheck {
         }
     }
 
-    let variants = [("succeeds", SrtRejectPolicy::Pass), ("fails", SrtRejectPolicy::Fail)];
-    let mut rejected = table.take_enum("rejected", &variants);
+    let mut rejected = table.take_enum("rejected", &keywords::SRT_REJECTIONS);
     match raw_rejected {
         None if raw_streamid.is_none() && raw_publish.is_none() => rejected = SrtRejectPolicy::Pass,
         Some(value) if raw_publish.is_some() && value.as_str() == Some("succeeds") => {

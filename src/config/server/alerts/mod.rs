@@ -32,7 +32,7 @@ use steerdns_core::observability::alert::timing::AlertTiming;
 /// Maximum length of the runbook URL, in bytes. Every message includes it, and WeCom limits a message to 2048
 /// bytes.
 const RUNBOOK_BYTES_MAX: usize = 512;
-const KINDS: [(&str, ReceiverKindTag); 9] = [
+pub(crate) const KINDS: [(&str, ReceiverKindTag); 9] = [
     ("alertmanager", ReceiverKindTag::Alertmanager),
     ("webhook", ReceiverKindTag::Webhook),
     ("slack", ReceiverKindTag::Slack),

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use crate::dns::wire::digest::stable_digest;
 
 /// The keys of a health check that change neither what a probe requests nor what it expects.
-pub(crate) const TIMING_KEYS: [&str; 6] =
-    ["interval", "timeout", "fall", "rise", "hold_down", "hold_down_max"];
+pub const TIMING_KEYS: [&str; 6] = ["interval", "timeout", "fall", "rise", "hold_down", "hold_down_max"];
 
 /// The settings of each object, such as a service or a node, by its section and name.
 ///
