@@ -64,16 +64,13 @@ impl ClearOverrideArgs {
     }
 
     fn request_clear(&self, target: &str) -> Result<String, ControlError> {
-        let who = self.change.operator_name();
-        let why = self.why.clone();
-        if self.keep_scheduled || self.wait {
-            // Earlier releases reject the key in a body, but would ignore it in a query and cancel the schedule.
-            let request = serde_json::json!({ "target": target, "verdict": "clear", "keep_scheduled": true, "who": who, "why": why });
-            return self.change.post("/overrides", &request);
-        }
-
-        let request =
-            ClearOverrideRequest { target: target.into(), here: self.here, keep_scheduled: false, who, why };
+        let request = ClearOverrideRequest {
+            target: target.into(),
+            here: self.here,
+            keep_scheduled: self.keep_scheduled || self.wait,
+            who: self.change.operator_name(),
+            why: self.why.clone(),
+        };
         self.change.delete("/overrides", &request)
     }
 

@@ -82,10 +82,10 @@ pub enum FleetCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pin: Option<String>,
         /// The commit that a resume activated on its author. It needs no confirmation on the other servers, whereas any
-        /// other commit does. 0.1.0 ignores this.
+        /// other commit does.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         confirmed: Option<String>,
-        /// The commits that were rolled back, for the members that missed it. 0.6.0 ignores this.
+        /// The commits that were rolled back, for the members that missed it.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         rolled_back: Vec<Arc<str>>,
     },
@@ -208,7 +208,7 @@ pub struct CommandEnvelope {
     #[serde(rename = "said")]
     pub command: FleetCommand,
     /// An override's [addresses](crate::health::overrides::Coverage::addresses) on its author, for the members whose
-    /// nodes have other names. 65bb24a and earlier releases ignore this.
+    /// nodes have other names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub covered_addresses: BTreeSet<IpAddr>,
 }

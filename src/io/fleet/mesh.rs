@@ -87,11 +87,6 @@ struct HelloFrame {
     /// The port on which the sender accepts connections.
     #[serde(default)]
     port: Option<u16>,
-    /// Always `true`. 0.6.0 sends no pushes or calls without these.
-    #[serde(skip_deserializing)]
-    takes_direct: bool,
-    #[serde(skip_deserializing)]
-    takes_calls: bool,
     #[serde(default)]
     registry: MembershipFacts,
 }
@@ -436,7 +431,7 @@ impl FleetMesh {
     ) -> Option<HelloFrame> {
         let mut facts = member.greeting_for(machine);
         facts.truncate(MAX_GREETING_LEN);
-        let own = HelloFrame { port: self.port, takes_direct: true, takes_calls: true, registry: facts };
+        let own = HelloFrame { port: self.port, registry: facts };
         let own = serde_json::to_vec(&own).ok()?;
 
         let is_member = member.is_member(machine);

@@ -26,7 +26,6 @@ use steerdns_config::server::git::CURRENT_LINK;
 use steerdns_config::server::{self, ServerConfig};
 use steerdns_config::text::wording::format_value;
 use steerdns_core::base::text::format_and_more;
-use steerdns_io::admin::control;
 use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::load::disk::list_files;
 use steerdns_io::load::{ConfigFileSet, ConfigLoader};
@@ -306,9 +305,9 @@ impl RestorePlan {
     /// # Errors
     /// Nothing has changed, unless the message says otherwise.
     pub fn execute(&self, replace: bool, audit_entry: &Value) -> Result<(), String> {
-        // The lock also keeps a server from starting meanwhile. Servers of earlier releases do not take it.
+        // The lock also keeps a server from starting meanwhile.
         let state_lock = state::StateDirLock::acquire_exclusive(&self.state_dir);
-        if state_lock.is_err() || control::is_server_reachable(&self.state_dir) {
+        if state_lock.is_err() {
             return Err(format!(
                 "a running server or another restore is using the state directory {:?}; stop the server first",
                 self.state_dir

@@ -227,7 +227,6 @@ async fn join_fleet(fleet: &Arc<Fleet>, handle: &FleetHandle) {
         }
         member.publish_region(time);
         member.set_peer_addresses(fleet.peer_addresses(), time);
-        member.publish(records::PROTOCOL_KEY, records::PROTOCOL_VERSION, GossipPriority::Normal, time);
     });
     fleet.restore_commands().await;
 

@@ -35,10 +35,6 @@ use steerdns_io::clock::unix_now;
 
 /// The first bytes of a request.
 pub(super) const REQUEST_PREFIX: &str = "sync";
-/// The gossip key under which a server announces its version of the protocol. 0.6.0 requires it.
-pub(super) const PROTOCOL_KEY: &str = "records";
-/// This release's version of the protocol.
-pub(super) const PROTOCOL_VERSION: &str = "2";
 /// The maximum number of changes in one push.
 const MAX_PUSH_CHANGES: usize = 256;
 /// How often to pull from each peer while the journal is non-empty or there is a dynamic zone.

@@ -59,7 +59,8 @@ pub enum SyncReply {
     Continue,
     /// The pushed changes are in effect.
     Stored {
-        /// Always `true`. 0.6.0 requires the field.
+        /// Always `true`. 0.7.0 cannot parse a reply without the field.
+        #[serde(default)]
         is_durable: bool,
         /// The digest of the journal after applying them.
         digest: u64,

@@ -17,7 +17,7 @@ use crate::base::time::CurrentTime;
 use crate::dns::wire::digest::stable_digest;
 use crate::fleet::commit_history::PeerCommit;
 use crate::fleet::gossip_entry::GossipPriority;
-use crate::fleet::member_state::{LOAD_SOURCES_KEY, MemberSummary, SUMMARY_KEY};
+use crate::fleet::member_state::{MemberSummary, SUMMARY_KEY};
 use crate::fleet::members::FleetMember;
 use crate::health::verdict::Verdict;
 use crate::observability::alert::condition::{
@@ -95,7 +95,7 @@ pub fn rule_networks_digest(plan: &Plan) -> u64 {
 fn verdicts_digest(snapshot: &Snapshot) -> u64 {
     let letter = |target: &TargetState| match target.effective_verdict {
         Verdict::Up | Verdict::Suspect { .. } => b'u',
-        // In earlier releases, a booting node is unknown for the nameservers that do not probe it.
+        // Members compare the digest across versions, so these letters must not change.
         Verdict::Down if !target.is_starting => b'd',
         Verdict::Down | Verdict::Unknown => b'n',
     };
@@ -138,8 +138,6 @@ impl LocalMember {
             records: format!("{:016x}", inputs.records_digest),
             local_overrides: overrides.filter(|runtime| runtime.stamp.is_none()).count(),
         };
-        // 0.6.0 must receive this before the summary.
-        self.publish_if_changed(LOAD_SOURCES_KEY, "1", GossipPriority::Normal, time);
         self.publish_if_changed(SUMMARY_KEY, &to_json(&self.summary), GossipPriority::Normal, time);
     }
 

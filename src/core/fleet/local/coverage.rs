@@ -1,5 +1,4 @@
 //! Shares what the fleet-wide overrides cover on this member, whose configuration may differ from their authors'.
-//! 65bb24a and earlier releases publish neither value.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

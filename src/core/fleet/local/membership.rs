@@ -10,9 +10,9 @@ use crate::fleet::gossip_entry::GossipPriority;
 use crate::fleet::registry::{Admission, MemberRegistry, MembershipFacts, Removal, Revocation};
 use crate::fleet::signing::{MachineIdentity, MemberVerifier};
 
-/// The gossip key of a member's [`MembershipFacts`]. 7ceb256 and earlier releases do not publish it.
+/// The gossip key of a member's [`MembershipFacts`].
 pub(super) const REGISTRY_KEY: &str = "registry";
-/// The gossip key of the names of the peers that a member lists. 19ccc65 and earlier releases do not publish it.
+/// The gossip key of the names of the peers that a member lists.
 const PEER_NAMES_KEY: &str = "members";
 
 /// The result of [`LocalMember::remove_member`].

@@ -131,7 +131,7 @@ impl NodeSurvey {
 
     pub fn into_peer_survey(self) -> PeerSurvey {
         let first_absent = self.nodes.values().find_map(|node| Some((node.name.clone(), node.absence()?)));
-        // The peer may select fewer targets than this nameserver, or run 0.3.0, which sends any request.
+        // The peer may select fewer targets than this nameserver.
         let confirmed = self.confirmed.into_iter().take(SURVEYED_TARGETS_MAX).collect();
         PeerSurvey { node_count: self.nodes.len(), first_absent, confirmed }
     }
