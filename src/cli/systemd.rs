@@ -10,7 +10,7 @@ use steerdns_server::Server;
 /// How often the status line is refreshed, unless the watchdog requires a shorter interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a handover may keep the watchdog from restarting a server that runs no health checks.
-const MAX_KEEPALIVE: Duration = Duration::from_secs(300);
+const MAX_KEEPALIVE: Duration = Duration::from_mins(5);
 /// How long the server may take to stop after `shutdown_delay` has passed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -225,7 +225,7 @@ impl FlatteningIndex {
                 site.nodes = resolved.nodes;
                 continue;
             }
-            if resolved.nodes.windows(2).any(|pair| pair[0].weight != pair[1].weight) {
+            if resolved.nodes.array_windows().any(|[a, b]| a.weight != b.weight) {
                 let hint = format!(
                     "the addresses of `{name}` share a cluster with others, and lose their own weights; review \
                      each `weight` in zones/clusters.toml"

@@ -64,7 +64,7 @@ struct CapturedPanic {
 
 impl CapturedPanic {
     fn new(info: &PanicHookInfo<'_>) -> CapturedPanic {
-        let location = info.location().map(ToString::to_string).unwrap_or_default();
+        let location = info.location().map_or_default(ToString::to_string);
         let payload = info.payload();
         let text = payload
             .downcast_ref::<&str>()

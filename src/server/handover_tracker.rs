@@ -18,7 +18,7 @@ use steerdns_io::admin::responses::{ReplaceState, ReplaceStatus};
 const AUDIT_ACTION: &str = "replace";
 /// How long the new process may take to load the configuration, unless the request sets a timeout. A new
 /// release may have to recompile a large GeoIP database.
-const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(300);
+const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Debug)]
 pub struct HandoverJob {

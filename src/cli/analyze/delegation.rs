@@ -86,7 +86,7 @@ fn describe_finding(origin: &Name, finding: &DelegationFinding, survey: &Delegat
         DelegationFinding::LameServer(address) => (
             format!(
                 "a query for `{origin}` to nameserver {address} failed ({})",
-                survey.servers.get(address).map(format_responses).unwrap_or_default()
+                survey.servers.get(address).map_or_default(format_responses)
             ),
             "check the nameserver's `listen` addresses and zones, and open UDP and TCP port 53",
         ),

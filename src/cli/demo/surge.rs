@@ -16,7 +16,7 @@ use steerdns_server::Server;
 const SURGE_LOAD: f64 = 1.35;
 /// Viewers have settled once none has moved for this long. Each subnet queries about twice in this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
-const MAX_WATCH_TIME: Duration = Duration::from_secs(180);
+const MAX_WATCH_TIME: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the outcome of a command. It runs while the demo waits for the next command.

@@ -8,7 +8,7 @@ use super::dns_client::DrillQuery;
 use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 
 /// How long to wait for the nodes to recover after the drill ends.
-pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The measurements of a drill. All times are in seconds since it started.
 #[derive(Debug, Serialize)]

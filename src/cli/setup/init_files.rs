@@ -140,5 +140,5 @@ fn path_exists(path: &Path) -> bool {
 
 /// Joins `dir` and `path`, without a leading `./`.
 fn join_path(dir: &Path, path: &Path) -> PathBuf {
-    dir.strip_prefix(".").unwrap_or(dir).join(path)
+    dir.trim_prefix(".").join(path)
 }

@@ -57,7 +57,7 @@ pub fn parse_host_name(text: &str) -> Result<String, String> {
     };
     let ascii = idn::to_ascii_name(text)
         .ok_or_else(|| invalid_name("the name contains characters that browsers reject (UTS #46)".into()))?;
-    let name = ascii.strip_suffix('.').unwrap_or(&ascii).to_ascii_lowercase();
+    let name = ascii.trim_suffix('.').to_ascii_lowercase();
     if let Some(problem) = name.split('.').find_map(invalid_key_reason) {
         return Err(invalid_name(format!("a label {problem}")));
     }

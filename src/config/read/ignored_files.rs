@@ -248,7 +248,7 @@ impl IgnoredFileScanner<'_> {
     fn warrants_warning(&self, name: &str) -> bool {
         let stem =
             [".db", ".dns", ".hosts"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
-        let stem = stem.strip_prefix("db.").unwrap_or(stem);
+        let stem = stem.trim_prefix("db.");
         let may_be_copy = ["~", "#", ".zone.", ".bak", ".old", ".orig", ".save", ".sw"]
             .iter()
             .any(|marker| name.contains(marker));

@@ -215,7 +215,7 @@ pub(super) fn looks_like_zone_file_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let is_toml =
         normalize_toml_name(&name).is_some_and(|toml| toml == CLUSTERS_FILE || toml.matches('.').count() > 1);
-    let bare = name.strip_suffix(".txt").unwrap_or(&name);
+    let bare = name.trim_suffix(".txt");
     let has_zone_suffix =
         [".zone", ".db", ".dns", ".hosts", ".rev"].iter().any(|suffix| bare.ends_with(suffix));
     !is_backup_name(&name)

@@ -63,7 +63,7 @@ pub(super) fn parse_admin(
 /// Parses a host name without a port, and lowercases it.
 fn parse_host_name(value: &ConfigValue<'_>) -> Option<String> {
     let text = value.parse_non_empty_string()?;
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     if name.split('.').any(|label| invalid_key_reason(label).is_some()) {
         value.report(
             value

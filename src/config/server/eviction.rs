@@ -96,7 +96,7 @@ fn parse_hook(value: &ConfigValue<'_>) -> Option<RawEvictionHook> {
 /// Parses a fully qualified name, with or without the final dot.
 fn parse_service_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Name>> {
     let text = value.parse_non_empty_string()?;
-    let Ok(name) = Name::parse(&format!("{}.", text.strip_suffix('.').unwrap_or(text)), None) else {
+    let Ok(name) = Name::parse(&format!("{}.", text.trim_suffix('.')), None) else {
         value.report(value.invalid_value_error("a full service name, such as `play.live.example.com`"));
         return None;
     };

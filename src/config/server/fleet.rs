@@ -84,7 +84,7 @@ pub(super) fn parse_fleet(mut table: TableReader<'_>) -> SpannedValue<FleetConfi
 fn parse_peer(value: &ConfigValue<'_>) -> Option<Arc<str>> {
     let text = value.parse_non_empty_string()?;
     let is_name = |host: &str| {
-        let host = host.strip_suffix('.').unwrap_or(host);
+        let host = host.trim_suffix('.');
         !host.is_empty() && host.split('.').all(|label| invalid_key_reason(label).is_none())
     };
     let is_valid = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {

@@ -526,7 +526,7 @@ fn parse_origin(text: &str) -> Option<RttSource> {
 /// Parses a number of milliseconds, with or without `ms`. A comma that is not the field separator is a
 /// decimal comma: `12,5`. Before three digits it could be a thousands separator, so `1,234` is rejected.
 pub(super) fn parse_milliseconds(text: &str, separator: u8) -> Option<f64> {
-    let number = text.strip_suffix("ms").unwrap_or(text).trim_end();
+    let number = text.trim_suffix("ms").trim_end();
     let normalized = match number.split_once(',') {
         Some((integer, fraction)) if separator != b',' && fraction.len() != 3 && is_digits(fraction) => {
             format!("{integer}.{fraction}")

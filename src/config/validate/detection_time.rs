@@ -16,7 +16,7 @@ use steerdns_core::health::quorum::MAX_VOTE_PROPAGATION;
 use steerdns_core::topology::cluster::Inventory;
 
 /// The longest TTL that does not cause a warning.
-const TTL_MAX: Duration = Duration::from_secs(300);
+const TTL_MAX: Duration = Duration::from_mins(5);
 
 /// Reports each service whose health checks may take longer to notice a failed node than its TTL or
 /// `detect_within` allows, and warns about long TTLs.

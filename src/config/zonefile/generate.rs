@@ -152,7 +152,7 @@ fn parse_modifiers(modifiers: &str) -> Option<TemplatePart> {
     let offset = fields.next()?;
     let (sign, digits) = match offset.strip_prefix('-') {
         Some(digits) => (-1, digits),
-        None => (1, offset.strip_prefix('+').unwrap_or(offset)),
+        None => (1, offset.trim_prefix('+')),
     };
     let offset = sign * i64::try_from(parse_decimal(digits).filter(|&offset| offset <= INDEX_MAX)?).ok()?;
     let width = match fields.next() {

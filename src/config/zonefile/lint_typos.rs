@@ -189,7 +189,7 @@ fn find_missing_space(text: &str, fields: &[ZoneToken]) -> Option<ZoneSyntaxErro
         } else {
             return None;
         };
-        let first_term = |part: &str| part.split(' ').next().map(truncate_token).unwrap_or_default();
+        let first_term = |part: &str| part.split(' ').next().map_or_default(truncate_token);
         let joined = first_term(front.rsplit(' ').next().unwrap_or_default()) + &first_term(back);
         let message = format!("{message}; clients concatenate the strings as `{joined}`");
         Some(ZoneSyntaxError::new(pair[0].start()..pair[1].range().end, message).with_hint(hint))

@@ -12,7 +12,7 @@ use crate::base::text::format_coarse_time_span;
 const EXPIRY_TOLERANCE: Duration = Duration::from_secs(60);
 
 const DEFAULT_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
-const CRITICAL_PERIOD: Duration = Duration::from_secs(2 * 86_400);
+const CRITICAL_PERIOD: Duration = Duration::from_hours(48);
 
 /// What a probe found out about one certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl CertificateExpiry {
 mod tests {
     use super::*;
 
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     const WARN_WITHIN: Duration = Duration::from_secs(14 * 86_400);
 
     /// Returns the change detected on each day, given the days of validity that remain on that day.

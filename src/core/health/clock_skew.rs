@@ -9,7 +9,7 @@ use super::target::TargetKey;
 
 /// How long a node's clock offset stays valid after a probe reported it. Probes report each clock every ten
 /// minutes.
-const OFFSET_LIFETIME: Duration = Duration::from_secs(1800);
+const OFFSET_LIFETIME: Duration = Duration::from_mins(30);
 /// The offset, in seconds, above which this machine's clock is considered wrong. The most common error is a
 /// wrong time zone, and local times differ from UTC by more than this.
 const SKEW_THRESHOLD_SECS: i64 = 1500;
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!([skew(&[9000, 9001], soon), skew(&[1, -3600, -3599], soon)], [Some(9000), Some(-3599)]);
         assert_eq!(skew(&[9000, 9001], OFFSET_LIFETIME), None, "the offsets have expired");
     }
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
 
     /// Returns how far the clock is behind the files after `elapsed`. `file_days` and `clock_days` are days
     /// after [`EARLIEST_PLAUSIBLE_TIME`].

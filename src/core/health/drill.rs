@@ -9,7 +9,7 @@ use super::target::TargetKey;
 use super::verdict::{DRILL_LAYER, FailureCause, ProbeResult};
 
 /// The maximum duration of a drill. Use `steerdns down` to take nodes out of rotation for longer.
-pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(600);
+pub const MAX_DRILL_DURATION: Duration = Duration::from_mins(10);
 /// A drill ends if nobody has polled its state for this long, since its operator is gone.
 pub const DRILL_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 

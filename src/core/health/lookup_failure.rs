@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// How long the test queries must agree.
 const ATTRIBUTION_DELAY: Duration = Duration::from_secs(10);
-const MAX_TEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_TEST_PAUSE: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookupFault {

@@ -25,9 +25,9 @@ use crate::topology::cluster::{Cluster, Node, OverrideKind};
 /// The maximum number of active and scheduled runtime overrides. Any more belong in the configuration.
 pub const MAX_OVERRIDES: usize = 1000;
 /// An override is reported as expiring this long before its end, if its duration is more than twice this.
-pub(crate) const EXPIRY_NOTICE: Duration = Duration::from_secs(600);
+pub(crate) const EXPIRY_NOTICE: Duration = Duration::from_mins(10);
 /// How long an expired override stays listed, for alerts.
-pub(crate) const EXPIRED_RETENTION: Duration = Duration::from_secs(600);
+pub(crate) const EXPIRED_RETENTION: Duration = Duration::from_mins(10);
 /// The maximum number of expired overrides that are listed. Nobody reads more.
 const MAX_EXPIRED: usize = 100;
 /// The maximum length of an override's reason and operator name, in characters.

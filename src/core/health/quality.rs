@@ -38,7 +38,7 @@ use super::target::{ProbeSpec, TargetKey, carry_over_state};
 use super::verdict::{ProbeResult, Verdict};
 
 /// The maximum age of a reported load.
-pub(crate) const MAX_LOAD_AGE: Duration = Duration::from_secs(600);
+pub(crate) const MAX_LOAD_AGE: Duration = Duration::from_mins(10);
 /// How far apart the copies of one load report may arrive, if a node sends it to several nameservers in turn.
 const MAX_COPY_DELAY: Duration = Duration::from_secs(3);
 

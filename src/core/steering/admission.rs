@@ -39,11 +39,11 @@ pub(crate) const STEP_INTERVAL: Duration = Duration::from_secs(15);
 const MIN_STEP: u8 = 2;
 /// Without a failover, how long after a pool's return its slowness counts as overload. It may be that slow under
 /// its usual load. The remaining steps then end the lowest limit before it is [prolonged](PROLONGED_AFTER).
-const SLOWNESS_PERIOD: Duration = Duration::from_secs(180);
+const SLOWNESS_PERIOD: Duration = Duration::from_mins(3);
 /// Failures that are closer together than this are simultaneous. The clients of one cannot have caused the other.
 const SIMULTANEOUS_FAILURE_WINDOW: Duration = Duration::from_secs(4);
 /// A limit that lasts this long is reported as a problem.
-pub(crate) const PROLONGED_AFTER: Duration = Duration::from_secs(300);
+pub(crate) const PROLONGED_AFTER: Duration = Duration::from_mins(5);
 
 /// The range of the number of slots that a pool accepts while it is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,10 +25,10 @@ pub(crate) const PENALTY_STEP_FRACTION: f32 = 0.25;
 pub(crate) const PENALTY_MAX_MS: f32 = 10_000.0;
 /// How long a path must be better before its penalty falls. A cluster without clients responds quickly, so a
 /// short delay would bring clients back too early.
-pub const PENALTY_RELEASE: Duration = Duration::from_secs(300);
+pub const PENALTY_RELEASE: Duration = Duration::from_mins(5);
 /// The maximum release delay. The delay starts at [`PENALTY_RELEASE`] and doubles whenever a penalty rises
 /// again within this time after it fell.
-pub(crate) const PENALTY_RELEASE_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const PENALTY_RELEASE_MAX: Duration = Duration::from_hours(1);
 
 /// A cluster's penalty under one policy: how much worse than its baseline the path is, with damping. It rises
 /// quickly and falls slowly.

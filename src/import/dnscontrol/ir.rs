@@ -87,7 +87,7 @@ pub(super) fn parse_zones(
             continue;
         };
 
-        let list = |key: &str| domain.get(key).map(SourceValue::elements).unwrap_or_default();
+        let list = |key: &str| domain.get(key).map_or_default(SourceValue::elements);
         let mut report_if = |setting, hint, is_set: bool| {
             is_set.then(|| settings.record_setting(setting, hint, &origin, &domain.span))
         };
@@ -218,7 +218,7 @@ fn parse_record(record: &SourceValue, origin: &Name) -> Option<DnsControlRecord>
         record.consume();
     }
 
-    let meta = record.get("meta").map(SourceValue::entries).unwrap_or_default().iter();
+    let meta = record.get("meta").map_or_default(SourceValue::entries).iter();
     let mut meta: BTreeMap<String, String> =
         meta.filter_map(|entry| Some((entry.key.clone(), entry.value.as_str()?.into()))).collect();
     let alias = record.get("r53_alias");

@@ -106,7 +106,7 @@ pub(super) fn build_rules(
         let rule = match map.get("auto_dc_coords") {
             Some(_) => builder.nearest_rule(ClientMatch::default()),
             None => {
-                let names = map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
+                let names = map.get("datacenters").map_or_default(SourceValue::string_elements);
                 ImportedRule::from_failover_order(ClientMatch::default(), builder.ordered_sites(&names))
             }
         };
@@ -223,7 +223,7 @@ impl GeoMapRuleBuilder<'_> {
 
     /// Leaves names that the map does not define unread, so that the import warns about them.
     fn read_datacenter_list<'v>(&self, list: &'v SourceValue) -> Vec<&'v str> {
-        let defined = self.map.get("datacenters").map(SourceValue::string_elements).unwrap_or_default();
+        let defined = self.map.get("datacenters").map_or_default(SourceValue::string_elements);
         let known = list
             .elements()
             .iter()
@@ -240,7 +240,7 @@ impl GeoMapRuleBuilder<'_> {
     /// Uses the datacenters in `auto_dc_coords`. Their secondary addresses are used only when all primary
     /// ones are down. Warns if gdnsd fails over differently.
     fn nearest_rule(&mut self, clients: ClientMatch) -> ImportedRule {
-        let coordinates = self.map.get("auto_dc_coords").map(SourceValue::entries).unwrap_or_default();
+        let coordinates = self.map.get("auto_dc_coords").map_or_default(SourceValue::entries);
         let site_lists: Vec<Vec<usize>> =
             coordinates.iter().map(|datacenter| (self.datacenters.sites)(&datacenter.key)).collect();
         let longest = site_lists.iter().map(Vec::len).max().unwrap_or(0);

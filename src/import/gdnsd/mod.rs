@@ -154,7 +154,7 @@ fn build_service(
     resources: &mut GdnsdResolver<'_>,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedService> {
-    let reference = entry.fields.first().map(String::as_str).unwrap_or_default();
+    let reference = entry.fields.first().map_or_default(String::as_str);
     if entry.fields.len() > 1 {
         let message =
             format!("the {} record for `{}` has more than one resource", entry.type_name, entry.owner);

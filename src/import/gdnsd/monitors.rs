@@ -94,7 +94,7 @@ fn convert_http_status(service_type: &SourceValue) -> HttpCheck {
             .and_then(|text| text.parse::<u16>().ok())
             .is_some_and(|code| (100..600).contains(&code))
     };
-    let codes = service_type.get("ok_codes").map(SourceValue::elements).unwrap_or_default().iter();
+    let codes = service_type.get("ok_codes").map_or_default(SourceValue::elements).iter();
     let codes: Vec<(u16, u16)> = codes
         .filter(is_status)
         .filter_map(SourceValue::parse_number::<u16>)

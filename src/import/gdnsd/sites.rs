@@ -101,7 +101,7 @@ impl GdnsdSiteParser<'_, '_> {
         }
         let types = scope_of("service_types").and_then(|scope| scope.get("service_types"));
         for current in [&mut site, &mut secondary] {
-            self.apply_service_types(current, types.map(SourceValue::elements).unwrap_or_default());
+            self.apply_service_types(current, types.map_or_default(SourceValue::elements));
         }
         if scope_of("ignore_health").is_some_and(|scope| scope.is_enabled("ignore_health")) {
             let message = format!(

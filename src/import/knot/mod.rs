@@ -127,7 +127,7 @@ pub(super) fn import_file(
             }
         }
 
-        for value in lookup("module").map(SourceValue::elements).unwrap_or_default() {
+        for value in lookup("module").map_or_default(SourceValue::elements) {
             let Some(name) = value.as_str() else { continue };
             let (kind, id) = name.split_once('/').unwrap_or((name, ""));
             let module = find_item(&section(kind), id);
@@ -182,7 +182,7 @@ fn load_with_includes(
 ) -> Result<(), Diagnostic> {
     let root = syntax::parse_knot_file(&loader.read_text(path).map_err(Diagnostic::global_error)?)?;
     loader.ledger.track(&root, &LEDGER_RULES);
-    let includes = root.get("include").map(SourceValue::elements).unwrap_or_default().to_vec();
+    let includes = root.get("include").map_or_default(SourceValue::elements).to_vec();
     files.push(root);
     for include in includes {
         let pattern = include.as_str().unwrap_or_default();

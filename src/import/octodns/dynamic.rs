@@ -40,7 +40,7 @@ fn convert_dynamic(
     dynamic: &SourceValue,
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportedService {
-    let pools = dynamic.get("pools").map(SourceValue::entries).unwrap_or_default();
+    let pools = dynamic.get("pools").map_or_default(SourceValue::entries);
     let probe = convert_health_check(&service.owner, record, diagnostics);
     for pool in pools {
         let mut site = ImportedSite {
@@ -49,9 +49,7 @@ fn convert_dynamic(
             probes: probe.iter().cloned().collect(),
             ..ImportedSite::default()
         };
-        for (number, value) in
-            (1..).zip(pool.value.get("values").map(SourceValue::elements).unwrap_or_default())
-        {
+        for (number, value) in (1..).zip(pool.value.get("values").map_or_default(SourceValue::elements)) {
             let Some(node) = parse_node(number, value.get("value").unwrap_or(value), diagnostics) else {
                 value.consume();
                 continue;
@@ -102,7 +100,7 @@ fn convert_rules(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<ImportedRule> {
     let mut rules: Vec<ImportedRule> = Vec::new();
-    for rule in dynamic.get("rules").map(SourceValue::elements).unwrap_or_default() {
+    for rule in dynamic.get("rules").map_or_default(SourceValue::elements) {
         let Some(pool) = rule.get("pool") else {
             diagnostics.push(rule.reject("missing required key `pool`", "the rule is not imported"));
             continue;
@@ -110,7 +108,7 @@ fn convert_rules(
         let sites = follow_fallbacks(pool, pools, diagnostics);
 
         let [subnets, geos] =
-            ["subnets", "geos"].map(|key| rule.get(key).map(SourceValue::elements).unwrap_or_default());
+            ["subnets", "geos"].map(|key| rule.get(key).map_or_default(SourceValue::elements));
         let mut prefixes = Vec::new();
         for subnet in subnets {
             match subnet.as_str().and_then(Prefix::parse) {
@@ -261,7 +259,7 @@ fn parse_default_site(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> ImportedSite {
     let values = record.get("values").or_else(|| record.get("value"));
-    parse_site("default", values.map(SourceValue::elements).unwrap_or_default(), probe, diagnostics)
+    parse_site("default", values.map_or_default(SourceValue::elements), probe, diagnostics)
 }
 
 fn parse_site(
@@ -293,7 +291,7 @@ fn convert_geo(
 ) -> ImportedService {
     let probe = convert_health_check(&service.owner, record, diagnostics);
     let mut locations: Vec<(ClientMatch, &SourceValue, &str)> = Vec::new();
-    for entry in record.get("geo").map(SourceValue::entries).unwrap_or_default() {
+    for entry in record.get("geo").map_or_default(SourceValue::entries) {
         let key = SourceValue::new(entry.key_span.clone(), SourceContent::Scalar(entry.key.clone()));
         match parse_geo_code(&key, diagnostics) {
             Some(clients) => locations.push((clients, &entry.value, entry.key.as_str())),

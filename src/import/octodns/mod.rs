@@ -72,7 +72,7 @@ pub(super) fn import_file(
     root.warn_non_integers(&["default_ttl"], diagnostics);
     loader.ledger.track(&root, &CONFIG_LEDGER_RULES);
     let config = OctoDnsConfig { file, current_dir, root: &root, loader };
-    let zones = root.get("zones").map(SourceValue::entries).unwrap_or_default();
+    let zones = root.get("zones").map_or_default(SourceValue::entries);
 
     for entry in zones {
         for name in config.zone_names(entry, zones, diagnostics) {

@@ -138,7 +138,7 @@ impl OctoDnsConfig<'_> {
     /// Suppresses warnings about providers that no zone was read from: the accounts that octoDNS publishes
     /// to, or sources that already have a warning.
     pub(super) fn consume_unused_providers(&self) {
-        let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
+        let providers = self.root.get("providers").map_or_default(SourceValue::entries);
         let is_unused = |entry: &&SourceEntry| entry.value.get("class").is_some_and(|class| !class.is_read());
         providers.iter().filter(is_unused).for_each(|entry| entry.value.consume());
     }
@@ -150,7 +150,7 @@ impl OctoDnsConfig<'_> {
         zone: &SourceValue,
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Vec<OctoDnsYamlProvider<'_>> {
-        let providers = self.root.get("providers").map(SourceValue::entries).unwrap_or_default();
+        let providers = self.root.get("providers").map_or_default(SourceValue::entries);
         let Some(source_names) = zone.get("sources") else {
             return providers.iter().filter_map(|entry| self.parse_provider(&entry.value)).collect();
         };

@@ -35,7 +35,7 @@ pub(super) fn format_rdata(record_type: &str, value: &SourceValue) -> Result<Str
     }
 
     if matches!(record_type, "HTTPS" | "SVCB") {
-        for param in value.get("svcparams").map(SourceValue::entries).unwrap_or_default() {
+        for param in value.get("svcparams").map_or_default(SourceValue::entries) {
             let text = param.value.string_elements().join(",");
             if param.value.elements().iter().any(|element| element.peek_text().is_none()) {
                 return Err(format!("invalid value for `{}` in `svcparams`", format_value(&param.key)));

@@ -35,7 +35,7 @@ pub(super) fn import_zones(
     loader.ledger.track(&root, &LedgerRules::STRICT);
     let directory_zones =
         root.get("zones_dir").map(|setting| load_zones_dir(setting, loader, diagnostics)).unwrap_or_default();
-    let listed = root.get("domains").map(SourceValue::elements).unwrap_or_default();
+    let listed = root.get("domains").map_or_default(SourceValue::elements);
     for domain in listed.iter().chain(root.get("zone")).chain(&directory_zones) {
         domain.warn_non_integers(&["ttl", "weight"], diagnostics);
         let Some(raw) = domain.get_str("domain") else {
@@ -145,7 +145,7 @@ fn build_zone(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ImportedZone> {
     let ttl_secs: u32 = domain.get_number("ttl").unwrap_or(3600);
-    let names = domain.get("records").map(SourceValue::entries).unwrap_or_default();
+    let names = domain.get("records").map_or_default(SourceValue::entries);
     // The last definition of a name replaces the others, which stay unread and are therefore reported.
     let definitions: BTreeMap<String, &SourceValue> =
         names.iter().map(|name| (normalize_name(&name.key), &name.value)).collect();
@@ -203,7 +203,7 @@ fn build_zone(
     }
 
     let parsed = zonefile::parse_record_lines(&origin, &lines, diagnostics)?;
-    let services = domain.get("services").map(SourceValue::entries).unwrap_or_default();
+    let services = domain.get("services").map_or_default(SourceValue::entries);
     let external_names = external_continent_names(services, &origin);
     for (name, span) in &external_names {
         let alias = RawGeoipRecord { record_type: "cname", data: name, ttl_secs, weight: None, span };

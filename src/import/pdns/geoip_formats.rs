@@ -58,8 +58,8 @@ impl<'v> CustomMapping<'v> {
             own.and(inherited).into_iter().for_each(SourceValue::consume);
             own.or(inherited)
         };
-        let mappings = lookup("custom_mapping").map(SourceValue::entries).unwrap_or_default();
-        let formats = lookup("mapping_lookup_formats").map(SourceValue::elements).unwrap_or_default();
+        let mappings = lookup("custom_mapping").map_or_default(SourceValue::entries);
+        let formats = lookup("mapping_lookup_formats").map_or_default(SourceValue::elements);
         CustomMapping {
             // A format with `%mp` would expand forever. It stays unread, and is therefore reported.
             formats: formats

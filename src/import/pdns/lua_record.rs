@@ -335,7 +335,7 @@ impl LuaConverter<'_> {
         if options.is_some_and(|options| !matches!(options, LuaExpr::Table(_))) {
             return Err(format!("the options of `{name}` are not a table of constants"));
         }
-        let options = LuaCheckOptions::from_entries(options.map(table_entries).unwrap_or_default());
+        let options = LuaCheckOptions::from_entries(options.map_or_default(table_entries));
         for unknown in &options.unknown_keys {
             let message = format!(
                 "the LUA record for `{}` passes the unsupported option `{unknown}` to `{name}`",

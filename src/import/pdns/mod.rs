@@ -131,7 +131,7 @@ impl PdnsImporter<'_> {
         if let Some(databases) = settings.get("geoip-database-files") {
             for entry in split_list(databases) {
                 // `mmdb:/path;language=en`
-                let path = entry.strip_prefix("mmdb:").unwrap_or(entry).split(';').next().unwrap_or_default();
+                let path = entry.trim_prefix("mmdb:").split(';').next().unwrap_or_default();
                 if entry.starts_with("mmdb:") || path.ends_with(".mmdb") {
                     model.databases.push((PathBuf::from(path), loader.exists(Path::new(path))));
                 } else {

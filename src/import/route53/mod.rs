@@ -327,7 +327,7 @@ pub(super) fn add_record_sets(
         }
 
         let ttl_secs = record.get_number("TTL").unwrap_or(DEFAULT_TTL_SECS);
-        for value in record.get("ResourceRecords").map(SourceValue::elements).unwrap_or_default() {
+        for value in record.get("ResourceRecords").map_or_default(SourceValue::elements) {
             zone.add_record(
                 &owner,
                 ttl_secs,

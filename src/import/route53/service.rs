@@ -396,8 +396,7 @@ impl Route53Converter<'_> {
         diagnostics: &mut Vec<Diagnostic>,
     ) -> Vec<ImportedNode> {
         let mut nodes = Vec::new();
-        for (number, value) in
-            (1..).zip(record.get("ResourceRecords").map(SourceValue::elements).unwrap_or_default())
+        for (number, value) in (1..).zip(record.get("ResourceRecords").map_or_default(SourceValue::elements))
         {
             let text = value.get_str("Value").unwrap_or_default().trim();
             let name = u32::to_string(&number);
@@ -415,7 +414,7 @@ impl Route53Converter<'_> {
 
     /// CNAME records count only if they have a routing policy.
     fn find_records(&self, owner: &Name, record_type: &str) -> Vec<&SourceValue> {
-        let records = self.address_records.get(owner).map(Vec::as_slice).unwrap_or_default();
+        let records = self.address_records.get(owner).map_or_default(Vec::as_slice);
         let is_match = |record: &&&SourceValue| {
             record.get_str("Type") == Some(record_type)
                 && (record_type != "CNAME" || has_routing_policy(record))

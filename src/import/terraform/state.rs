@@ -145,11 +145,11 @@ pub(super) fn string_attr<'v>(value: &'v SourceValue, keys: &str) -> Option<&'v 
 
 /// Accepts both a list and a single object, because provider versions differ in which they use.
 pub(super) fn nested_blocks<'v>(value: &'v SourceValue, key: &str) -> &'v [SourceValue] {
-    value.get(key).map(SourceValue::elements).unwrap_or_default()
+    value.get(key).map_or_default(SourceValue::elements)
 }
 
 pub(super) fn string_list_attr<'v>(value: &'v SourceValue, key: &str) -> Vec<&'v str> {
-    value.get(key).map(SourceValue::string_elements).unwrap_or_default()
+    value.get(key).map_or_default(SourceValue::string_elements)
 }
 
 /// Consumes the space-separated `keys`. Use this if the provider ignores them in this context, or if a
@@ -214,7 +214,7 @@ fn load_instances(
 }
 
 pub(super) fn json_elements(json: &Json) -> &[Json] {
-    json.as_array().map(Vec::as_slice).unwrap_or_default()
+    json.as_array().map_or_default(Vec::as_slice)
 }
 
 /// Reads `terraform show -json` format, including child modules.

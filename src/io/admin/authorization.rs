@@ -263,7 +263,7 @@ fn request_authority(parts: &Parts) -> Option<Authority> {
 
 fn is_allowed_host(host: &str, names: &[String]) -> bool {
     let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
-    let name = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    let name = host.trim_suffix('.').to_ascii_lowercase();
     unbracketed.parse::<std::net::IpAddr>().is_ok() || name == "localhost" || names.contains(&name)
 }
 

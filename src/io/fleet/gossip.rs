@@ -45,7 +45,7 @@ const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
 /// rest.
 const URGENT_FANOUT: usize = 12;
 /// How long chitchat remembers a failed server or a deleted value.
-const TOMBSTONE_RETENTION: Duration = Duration::from_secs(15 * 60);
+const TOMBSTONE_RETENTION: Duration = Duration::from_mins(15);
 /// The maximum total size of all servers' values in the engine. Only a malfunctioning fleet member could
 /// reach it.
 const MAX_STATE_BYTES: usize = 512 << 20;

@@ -60,7 +60,7 @@ const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Dur
 /// How often a peer's hostname is resolved again while the server that was found there is connected.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between log lines about the same address, however often it fails.
-const LOG_INTERVAL: Duration = Duration::from_secs(300);
+const LOG_INTERVAL: Duration = Duration::from_mins(5);
 /// How many addresses get their own log line per [`LOG_INTERVAL`]. All further addresses share one.
 const MAX_LOGGED_ADDRESSES: usize = 1000;
 

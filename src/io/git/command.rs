@@ -199,8 +199,7 @@ fn wait_with_output(mut child: Child) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8
     let stdout = child.stdout.take().map(OutputCollector::spawn);
     let stderr = child.stderr.take().map(OutputCollector::spawn);
     let status = child.wait()?;
-    let collect =
-        |collector: Option<OutputCollector>| collector.map(OutputCollector::into_output).unwrap_or_default();
+    let collect = |collector: Option<OutputCollector>| collector.map_or_default(OutputCollector::into_output);
     Ok((status, collect(stdout), collect(stderr)))
 }
 

@@ -28,7 +28,7 @@ use steerdns_config::server::git::{CURRENT_LINK, GitConfig};
 const BRANCH_REF: &str = "refs/steerdns/branch";
 const SHA256_HEX_LEN: usize = 64;
 /// An older lock file was left by a killed git process, because none of our commands runs this long.
-const MAX_LOCK_AGE: Duration = Duration::from_secs(900);
+const MAX_LOCK_AGE: Duration = Duration::from_mins(15);
 /// Substrings of git's error messages that indicate a corrupt repository.
 const CORRUPTION_MARKERS: [&str; 6] =
     ["not a git repository", "corrupt", "bad object", "missing blob", "unable to read tree", "is empty"];

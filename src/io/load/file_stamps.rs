@@ -14,7 +14,7 @@ const GIT_HEAD_FILES: [&str; 2] = ["HEAD", "logs/HEAD"];
 /// The lock file that git holds while it modifies a working tree.
 const GIT_LOCK_FILE: &str = "index.lock";
 /// An older lock file was left behind by a git process that died.
-const MAX_GIT_LOCK_AGE: Duration = Duration::from_secs(300);
+const MAX_GIT_LOCK_AGE: Duration = Duration::from_mins(5);
 
 /// The state of the files and directories that a load read or tried to read, following symlinks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

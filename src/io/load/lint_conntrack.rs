@@ -9,7 +9,7 @@ use steerdns_core::health::target::ProbeTarget;
 
 const SETTINGS_DIR: &str = "/proc/sys/net/netfilter";
 /// How long Linux keeps the entry of a closed TCP connection by default.
-const TCP_ENTRY_LIFETIME: Duration = Duration::from_secs(120);
+const TCP_ENTRY_LIFETIME: Duration = Duration::from_mins(2);
 const DATAGRAM_ENTRY_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The result is only a note, because the configuration may be for another machine.

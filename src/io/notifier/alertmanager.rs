@@ -25,7 +25,7 @@ use steerdns_core::observability::alert::text::message::to_alertmanager_json;
 const RESEND_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an accepted resolution is resent. This tolerates an Alertmanager clock that is behind by almost
 /// as much.
-const RESOLVED_RESEND_PERIOD: Duration = Duration::from_secs(300);
+const RESOLVED_RESEND_PERIOD: Duration = Duration::from_mins(5);
 const MAX_ALERTS_PER_REQUEST: usize = 250;
 
 /// Sends the firing alerts to an Alertmanager on every change and periodically. Runs until the future is

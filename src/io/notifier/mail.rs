@@ -23,10 +23,10 @@ use steerdns_core::observability::alert::text::message::{self, MessageContext};
 
 /// Timeout for each SMTP step before the message content (RFC 5321 §4.5.3.2). Some servers are deliberately
 /// slow.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
 /// Timeout for the server to accept the message, including filtering (RFC 5321 §4.5.3.2.6). A client that
 /// gives up sooner would resend an accepted message.
-const DATA_TIMEOUT: Duration = Duration::from_secs(600);
+const DATA_TIMEOUT: Duration = Duration::from_mins(10);
 /// Timeout for QUIT, at which point the delivery result is already known.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -12,7 +12,7 @@ use super::redact::SecretRedactor;
 use steerdns_core::observability::alert::delivery::receiver::{ChatPlatform, DeliveryCriteria};
 
 /// Maximum retry delay that a receiver can request. It matches DingTalk's rate-limit penalty.
-pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
 /// The rate-limit window of Feishu and WeCom.
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(60);
 

@@ -107,7 +107,7 @@ enum AgentWeight {
 
 /// Parses `75%`, or the forms `weight:75%` and `weight:128` that HAProxy prefers since 3.1.
 fn parse_weight(token: &str) -> Option<AgentWeight> {
-    let value = token.strip_prefix("weight:").unwrap_or(token);
+    let value = token.trim_prefix("weight:");
     match value.strip_suffix('%') {
         Some(percent) => parse_digits(Some(percent)).map(AgentWeight::Percent),
         None if value == token => None,

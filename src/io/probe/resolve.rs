@@ -38,7 +38,7 @@ const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 /// probe late (`adaptive_timeout::MIN_LATE_THRESHOLD`).
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the last known addresses are probed while our own resolvers are at fault. Many client resolvers serve stale addresses for longer (RFC 8767).
-const MAX_STALE_AGE: Duration = Duration::from_secs(3600);
+const MAX_STALE_AGE: Duration = Duration::from_hours(1);
 /// When a failed lookup is reported although it is not clear whose fault it is.
 const ATTRIBUTION_TIMEOUT: Duration = Duration::from_secs(16);
 

@@ -13,7 +13,7 @@ use super::KEYS_DIR;
 const CLOCK_FILE: &str = "clock";
 /// How far the modification time of [`CLOCK_FILE`] may lag behind the wall clock, and how far that of any
 /// file may be ahead of it.
-const MTIME_TOLERANCE: Duration = Duration::from_secs(600);
+const MTIME_TOLERANCE: Duration = Duration::from_mins(10);
 
 /// Returns the regular files in the state directory and its key directory, each with its modification time as
 /// Unix time.

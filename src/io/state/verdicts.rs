@@ -26,9 +26,9 @@ pub const VERDICTS_FILE: &str = "verdicts.json";
 /// The file that stores a [`Confirmation`].
 const CONFIRMATION_FILE: &str = "verdicts-confirmed.json";
 /// A verdict is recent if its last probe result is at most this old. Only recent verdicts are confirmed.
-const MAX_RECENT_AGE: Duration = Duration::from_secs(120);
+const MAX_RECENT_AGE: Duration = Duration::from_mins(2);
 /// How often unchanged verdicts are written in full, which updates the stored probe durations.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(3600);
+const REWRITE_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Decides how to save the verdicts. The default has saved nothing yet.
 #[derive(Debug, Default)]

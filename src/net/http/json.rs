@@ -46,7 +46,7 @@ fn parse_question(request: &HttpRequestInfo) -> Result<HttpDnsQuestion, String> 
     let name = parse_domain_name(request.param("name").ok_or("missing parameter `name`")?)?;
     let qtype = request.non_empty_param("type").map_or(Ok(rtype::A), |text| {
         let upper = text.to_ascii_uppercase();
-        let number = upper.strip_prefix("TYPE").unwrap_or(&upper).parse();
+        let number = upper.trim_prefix("TYPE").parse();
         number
             .or_else(|_| RecordType::from_str(&upper).map(u16::from))
             .map_err(|_| format!("unknown record type `{text}`"))

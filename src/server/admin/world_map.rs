@@ -20,7 +20,7 @@ use steerdns_io::clock::unix_now;
 
 /// How long client locations stay in memory after the last request. With a City database they take tens of
 /// MB.
-const LOCATION_CACHE_TTL: Duration = Duration::from_secs(600);
+const LOCATION_CACHE_TTL: Duration = Duration::from_mins(10);
 /// How many minutes of recent queries the map includes.
 const QUERY_WINDOW_MINUTES: u16 = 15;
 

@@ -255,7 +255,7 @@ fn verify_archive(file: &File) -> Result<(BackupManifest, Vec<(EntryPath, u64)>)
     }
     let mut entry_paths: Vec<&EntryPath> = files.iter().map(|(entry_path, _)| entry_path).collect();
     entry_paths.sort_unstable();
-    if entry_paths.windows(2).any(|pair| pair[0] == pair[1]) {
+    if entry_paths.array_windows().any(|[a, b]| a == b) {
         return Err("corrupt archive (contains a duplicate file)".into());
     }
     Ok((manifest, files))

@@ -39,7 +39,7 @@ use steerdns_io::git::mirror::GitMirror;
 use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
 
 /// Timeout for one git command. It allows for the first fetch of a large repository over a slow link.
-pub(crate) const GIT_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const GIT_TIMEOUT: Duration = Duration::from_mins(5);
 /// Initial fetch timeout. Each failure extends it by the same amount, up to [`GIT_TIMEOUT`], so an
 /// unreachable repository is reported quickly and a slow one eventually succeeds.
 const BASE_FETCH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -36,11 +36,11 @@ use steerdns_io::state::{
 /// How often the state directory is checked for changed keys and rollovers are advanced.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a key must have been expired, by the monotonic clock, before its files are deleted.
-const KEY_DELETION_DELAY: Duration = Duration::from_secs(86_400);
+const KEY_DELETION_DELAY: Duration = Duration::from_hours(24);
 /// How long a signed zone may wait for its fleet to generate keys before that is reported.
 const KEY_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a longer time between two responses of a parent, this server may have missed a step of its fleet.
-const MAX_RESPONSE_GAP: Duration = Duration::from_secs(600);
+const MAX_RESPONSE_GAP: Duration = Duration::from_mins(10);
 
 /// Loads and rolls DNSSEC keys, and retains signatures and parent DS responses across reloads.
 #[derive(Clone, Debug)]

@@ -28,7 +28,7 @@ use steerdns_io::state::{ParentDsExpiry, read_cached_ds, read_parent_ds, write_c
 /// Polling interval for a parent that a rollover is waiting on, or that is not responding.
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Polling interval for a parent that nothing is waiting on.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3600);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_hours(1);
 /// Maximum number of parents queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 8;
 /// How long a start or reload that enables or disables signing waits for the parents, per hundred zones.

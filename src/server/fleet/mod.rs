@@ -64,7 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of received values that are handled before the quorum is rebuilt.
 const MAX_BATCH_LEN: usize = 1000;
 /// How often to check whether the peers' certificates need renewal.
-const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 /// How often to retry when credentials are missing or the port is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -42,7 +42,7 @@ const PULL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to pull otherwise.
 const IDLE_PULL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the transfers of a disconnected peer are retained.
-const TRANSFER_RETENTION: Duration = Duration::from_secs(120);
+const TRANSFER_RETENTION: Duration = Duration::from_mins(2);
 
 /// A change that a client is waiting for, and a channel for the names of the peers that are done with it.
 type PendingPush = (CommittedChange, mpsc::UnboundedSender<Arc<str>>);

@@ -224,7 +224,7 @@ impl SuccessorProcess {
                 Err(format!("the new process sent an invalid message: {error}"))
             }
             Err(_) => {
-                let status = self.process.take().map(SpawnedProcess::kill).unwrap_or_default();
+                let status = self.process.take().map_or_default(SpawnedProcess::kill);
                 Err(format!("the new process exited ({status}) before it could {task}; see the server log"))
             }
         }

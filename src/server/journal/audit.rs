@@ -22,7 +22,7 @@ use steerdns_io::admin::backend::AuditActor;
 use steerdns_io::clock::unix_now;
 
 /// How often rejections of one client for one cause are logged. Also the window for [`MAX_ENTRIES_PER_KEY`].
-const LOG_INTERVAL: Duration = Duration::from_secs(600);
+const LOG_INTERVAL: Duration = Duration::from_mins(10);
 /// How many combinations of client and cause are counted separately. All others share one counter.
 const MAX_TRACKED_REJECTIONS: usize = 1000;
 /// How many updates from one key get their own audit log entry in each window. One more entry counts the

@@ -24,7 +24,7 @@ const COMPACTION_SLACK: usize = 20_000;
 /// A large write gets another second for this many entries.
 const ENTRIES_PER_EXTRA_SECOND: usize = 5000;
 /// How often garbage is collected while there are few changes.
-const GC_INTERVAL: Duration = Duration::from_secs(3600);
+const GC_INTERVAL: Duration = Duration::from_hours(1);
 /// How far the stored limit is ahead of the journal's head, so that the limit is rarely written.
 const HEAD_RESERVE: u64 = 1 << 16;
 /// How many audit log entries are searched for evidence of a journal written by an earlier release.

@@ -75,7 +75,7 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
             target: (&*transition.spec).into(),
             from: transition.from.as_str().into(),
             to: transition.to.as_str().into(),
-            cause: transition.cause.as_ref().map(ToString::to_string).unwrap_or_default(),
+            cause: transition.cause.as_ref().map_or_default(ToString::to_string),
             starting: transition.was_starting,
             display_names: transition.display_names(),
         });

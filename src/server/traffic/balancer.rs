@@ -31,8 +31,8 @@ use steerdns_io::state::{demand, path_baselines, read_alerts};
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// When baseline latencies are first persisted. The interval then doubles, because a baseline changes less the
 /// longer it has been measured.
-const FIRST_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(300);
-const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+const FIRST_LATENCY_SAVE_INTERVAL: Duration = Duration::from_mins(5);
+const MAX_LATENCY_SAVE_INTERVAL: Duration = Duration::from_hours(1);
 /// How often learned loads are persisted. They are only valid for a few minutes.
 const LOAD_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// How far a cluster's load in the snapshot may be from the current one, as a fraction of its capacity.

@@ -45,7 +45,7 @@ use steerdns_io::state::{self, SERIALS_FILE};
 /// zone each time.
 const MIN_VERSION_INTERVAL: Duration = Duration::from_secs(1);
 /// How often signatures are renewed when nothing else changes.
-const RESIGN_INTERVAL: Duration = Duration::from_secs(3600);
+const RESIGN_INTERVAL: Duration = Duration::from_hours(1);
 /// How often [`run_zone_export`] checks whether signatures are due. [`RESIGN_INTERVAL`] is measured by the
 /// wall clock, which can be stepped.
 const RESIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);

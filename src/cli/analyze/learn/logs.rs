@@ -22,7 +22,7 @@ use steerdns_core::topology::cluster::{ClusterId, Inventory};
 use steerdns_io::clock::unix_now;
 
 /// How far a line's timestamp may be ahead of the system clock.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
+const MAX_CLOCK_SKEW: Duration = Duration::from_hours(1);
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// How much of a log is examined to detect its kind.
 const HEAD_BYTES: u64 = 8 << 10;

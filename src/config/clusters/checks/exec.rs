@@ -12,7 +12,7 @@ const ARGS_MAX: usize = 64;
 
 /// The command is empty if `command` is missing.
 pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
-    let command = table.take_required("command").as_ref().map(parse_command).unwrap_or_default();
+    let command = table.take_required("command").as_ref().map_or_default(parse_command);
     let load_label = table.take_string("load").value.into();
 
     let expect = table.take_table("expect", "`expect`");
@@ -21,7 +21,7 @@ pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
         table.reject_key("unknown", "`unknown` cannot be combined with `expect`", hint);
     }
 
-    let expected_statuses = expect.map(parse_expected_statuses).unwrap_or_default();
+    let expected_statuses = expect.map_or_default(parse_expected_statuses);
     let unknown_is_failure = table.take_enum("unknown", &keywords::UNKNOWN_IS_FAILURE);
     ExecCheck { command, load_label, unknown_is_failure, expected_statuses }
 }

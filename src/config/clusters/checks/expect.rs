@@ -23,7 +23,7 @@ pub(super) fn parse_expected_response(mut table: TableReader<'_>, method: HttpMe
     let headers = table.take("header").map(|value| value.parse_entries()).unwrap_or_default();
     let headers = headers.iter().filter_map(parse_header).collect();
     let json_value = table.take("json");
-    let json = json_value.as_ref().map(parse_json_expectations).unwrap_or_default();
+    let json = json_value.as_ref().map_or_default(parse_json_expectations);
     let status = status
         .unwrap_or_else(|| table.default_value("status", |default| Some(vec![parse_status_range(default)?])));
     table.finish();

@@ -86,7 +86,7 @@ fn parse_env_line(line: &str) -> Result<(String, SecretString), &'static str> {
         name.starts_with(|first: char| !first.is_ascii_digit())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
-    let parts = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+    let parts = line.trim_prefix("export ").split_once('=');
     let parts = parts.map(|(name, value)| (name.trim(), value.trim()));
     let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("expected `NAME=value`")?;
     let value = match value.chars().next() {

@@ -180,8 +180,7 @@ fn encode_param_value(key: u16, unescaped: &[u8]) -> Option<Vec<u8>> {
         MANDATORY => {
             let mut keys = text()?.split(',').map(self::parse_param_key).collect::<Option<Vec<u16>>>()?;
             keys.sort_unstable();
-            let is_unique =
-                keys.windows(2).all(|pair| pair[0] != pair[1]) && keys.first() != Some(&MANDATORY);
+            let is_unique = keys.array_windows().all(|[a, b]| a != b) && keys.first() != Some(&MANDATORY);
             is_unique.then(|| keys.into_iter().flat_map(u16::to_be_bytes).collect())
         }
         ALPN => {
@@ -215,7 +214,7 @@ fn is_valid_param_value(key: u16, wire: &[u8]) -> bool {
             !keys.is_empty()
                 && wire.len().is_multiple_of(2)
                 && keys[0] != MANDATORY
-                && keys.windows(2).all(|pair| pair[0] < pair[1])
+                && keys.array_windows().all(|[a, b]| a < b)
         }
         ALPN => is_valid_alpn_list(wire),
         NO_DEFAULT_ALPN | OHTTP => wire.is_empty(),

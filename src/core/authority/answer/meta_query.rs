@@ -45,7 +45,7 @@ fn answer_chaos(ctx: &QueryContext<'_>, buf: &mut [u8]) -> ResponseBody {
     } else if name_is_any([b"\x08hostname\x04bind\0", b"\x02id\x06server\0"]) {
         &settings.nsid
     } else if name.equals_wire(b"\x06commit\x06server\0") {
-        commit = snapshot.commit.as_ref().map(ToString::to_string).unwrap_or_default();
+        commit = snapshot.commit.as_ref().map_or_default(ToString::to_string);
         commit.as_bytes()
     } else {
         &[]

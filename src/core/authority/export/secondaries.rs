@@ -22,17 +22,17 @@ use crate::dns::zone::version::{ZoneVersion, is_newer_serial};
 
 /// How long a secondary may take to transfer a serial. NOTIFY is retried from the second source address after
 /// 90 seconds.
-const TRANSFER_DEADLINE: Duration = Duration::from_secs(120);
+const TRANSFER_DEADLINE: Duration = Duration::from_mins(2);
 /// How long a problem must persist before it is reported: a restarting secondary may briefly have no zone.
 const PROBLEM_GRACE_PERIOD: Duration = Duration::from_secs(45);
 /// How long a secondary may have a newer serial than ours: another primary may load a new configuration
 /// first.
-const AHEAD_GRACE_PERIOD: Duration = Duration::from_secs(180);
+const AHEAD_GRACE_PERIOD: Duration = Duration::from_mins(3);
 /// How many times the interval between NOTIFYs to a lagging secondary doubles, which caps it at about an
 /// hour.
 const NOTIFY_BACKOFF_MAX: u32 = 5;
 /// Lagging secondaries are detected within this time after startup.
-pub(crate) const LAG_DETECTION_TIME: Duration = Duration::from_secs(240);
+pub(crate) const LAG_DETECTION_TIME: Duration = Duration::from_mins(4);
 
 /// The zones and secondaries for which this server is the primary, among the zones with generated serials. A secondary
 /// joins with a transfer, and leaves when it gets a new serial from elsewhere.

@@ -14,7 +14,7 @@ const OVERLOAD_THRESHOLD: f64 = 1.2;
 /// How long a cluster or node may be full. This exceeds the default lifetime of one report, and gives load balancing time.
 const MAX_FULL_TIME: Duration = Duration::from_secs(40);
 /// How long connected viewers may keep some nodes full after their whole cluster was.
-const SURGE_DECAY_TIME: Duration = Duration::from_secs(300);
+const SURGE_DECAY_TIME: Duration = Duration::from_mins(5);
 
 /// The recent history of each cluster that reports its load, by key.
 #[derive(Clone, Debug, Default)]

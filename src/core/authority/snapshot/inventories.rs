@@ -9,7 +9,7 @@ use crate::health::overrides::RuntimeOverride;
 use crate::topology::cluster::IpFamily;
 
 /// How long the nodes of a cluster that starts from zero may take to boot.
-pub(crate) const BOOT_TIME_MAX: Duration = Duration::from_secs(300);
+pub(crate) const BOOT_TIME_MAX: Duration = Duration::from_mins(5);
 
 /// What readiness, alerts, evictions and the fleet need to know about the inventories.
 #[derive(Clone, Debug, Default)]

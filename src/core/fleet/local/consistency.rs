@@ -29,7 +29,7 @@ const MAX_PUBLISHED_SERIALS: usize = 50;
 /// How long a peer may be silent before it is reported.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long configurations and GeoIP databases may differ, in addition to two git fetch intervals.
-const ROLLOUT_GRACE_PERIOD: Duration = Duration::from_secs(600);
+const ROLLOUT_GRACE_PERIOD: Duration = Duration::from_mins(10);
 /// How long verdicts may differ.
 const VERDICT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 

@@ -12,7 +12,7 @@ use super::log::PeerDeliveryStatus;
 pub(crate) const TURN_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a peer's running attempt is waited for. Every attempt has its own timeout, of at most 10 minutes
 /// for a program or an email message, so this guards against a peer whose alerting is stuck.
-const MAX_ATTEMPT_WAIT: Duration = Duration::from_secs(15 * 60);
+const MAX_ATTEMPT_WAIT: Duration = Duration::from_mins(15);
 
 /// Tracks how the peers advance through their queues of notifications.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use super::{MAX_OVERRIDES, OverrideEvent, OverrideStage, OverrideStore, RuntimeO
 use crate::health::clock_step::ClockStep;
 
 /// How long an override that expired by the wall clock stays in the state file, in case that clock was ahead.
-const CLOCK_EXPIRED_RETENTION: Duration = Duration::from_secs(86_400);
+const CLOCK_EXPIRED_RETENTION: Duration = Duration::from_hours(24);
 
 /// A runtime override and its lifecycle state.
 #[derive(Clone, Debug, PartialEq)]

@@ -245,7 +245,7 @@ impl ProbeScheduler {
 
     /// Returns the status that the [stream](super::stream) rules need for the target of `probe`.
     pub fn prior_status(&self, probe: ProbeId) -> PriorStatus {
-        self.targets.get(&probe.target).map(ScheduledTarget::prior_status).unwrap_or_default()
+        self.targets.get(&probe.target).map_or_default(ScheduledTarget::prior_status)
     }
 
     /// Returns when to call [`ProbeScheduler::tick`] next, unless a probe completes earlier. Returns `None`

@@ -12,7 +12,7 @@ use crate::health::verdict::Verdict;
 
 /// How long after a reload an outage still counts as its result. The members of a fleet that probe the nodes may
 /// fetch the commit a minute later, and then need time to detect the failure.
-const ATTRIBUTION_PERIOD: Duration = Duration::from_secs(120);
+const ATTRIBUTION_PERIOD: Duration = Duration::from_mins(2);
 const MAX_NAMED_CHECKS: usize = 3;
 
 /// The targets whose address was up when a reload changed or added their check, and that have not passed it yet.

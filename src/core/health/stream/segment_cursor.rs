@@ -10,7 +10,7 @@ use crate::health::http_resource::HlsCheck;
 
 /// Players start this far from the end of a playlist (RFC 8216 §6.3.3), so older segments are not requested.
 pub const LIVE_EDGE_SEGMENTS: u64 = 3;
-const EXCUSE_INTERVAL: Duration = Duration::from_secs(300);
+const EXCUSE_INTERVAL: Duration = Duration::from_mins(5);
 /// More than the probes that overlap with one request.
 const MAX_DELIVERIES: usize = 8;
 /// A cache releases its waiting requests within this time. In nginx, each polls the lock every 500 ms.

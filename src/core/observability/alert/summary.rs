@@ -262,7 +262,7 @@ impl SummaryContext<'_> {
             1 if matches!(worst, ViewerImpact::Ipv4Only | ViewerImpact::Ipv6Only) => {
                 format!(" of {}", names.first().map_or("", |affected| &affected.name))
             }
-            1 => format!(" of {}", names.first().map(ToString::to_string).unwrap_or_default()),
+            1 => format!(" of {}", names.first().map_or_default(ToString::to_string)),
             count if worst == ViewerImpact::DnssecBogus => format!(" of {count} zones"),
             count => format!(" of {count} services"),
         };
@@ -434,7 +434,7 @@ impl SummaryContext<'_> {
 }
 
 fn strip_trailing_dot(name: &str) -> &str {
-    name.strip_suffix('.').unwrap_or(name)
+    name.trim_suffix('.')
 }
 
 /// A service or zone that a summary names.

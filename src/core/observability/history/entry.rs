@@ -20,7 +20,7 @@ use crate::steering::path_trouble::PathKey;
 pub const HISTORY_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum time between two [`HistoryEvent::Checkpoint`] entries, so a reader never needs to look further
 /// back than this.
-pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_hours(24);
 
 /// One page of the history lines that a report needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

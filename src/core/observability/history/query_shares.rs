@@ -15,7 +15,7 @@ use crate::steering::choose::ChoiceReason;
 use crate::topology::cluster::{AnswerCounterId, ClusterId};
 
 /// The age at which a query counts 1/e as much as a new one.
-const DECAY_TIME: Duration = Duration::from_secs(300);
+const DECAY_TIME: Duration = Duration::from_mins(5);
 /// A share of fewer queries than this is mostly noise, and is not reported.
 const MIN_QUERIES: f64 = 100.0;
 /// How often the query rate is reported.

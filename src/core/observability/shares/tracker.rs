@@ -20,7 +20,7 @@ use crate::authority::snapshot::{ClusterPools, Snapshot};
 /// The period over which shares of queries are measured.
 const SHARE_WINDOW: Duration = Duration::from_secs(60);
 /// How far the period is extended while it has too few queries.
-const MAX_SHARE_WINDOW: Duration = Duration::from_secs(300);
+const MAX_SHARE_WINDOW: Duration = Duration::from_mins(5);
 /// The minimum time between two computations of the shares of address space, unless the configuration changes
 /// or a cluster leaves or enters rotation. With thousands of nodes, there is a new snapshot every second.
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -41,6 +41,6 @@ fn uses_player_script(recent: &[TimedSample]) -> bool {
     let mut minutes: Vec<_> =
         recent.iter().map(|sample| (sample.path.network(), sample.timestamp / 60)).collect();
     minutes.sort_unstable();
-    let pair_count = minutes.windows(2).filter(|pair| pair[0] == pair[1]).count();
+    let pair_count = minutes.array_windows().filter(|[a, b]| a == b).count();
     pair_count as f64 > PAIRED_FRACTION_MIN * minutes.len() as f64
 }

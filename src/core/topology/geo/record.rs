@@ -188,7 +188,7 @@ impl<'a> ScalarValue<'a> {
     /// unknown (RFC 7607).
     fn parse_asn(self) -> Option<u32> {
         let number = match self {
-            ScalarValue::Text(text) => text.strip_prefix("AS").unwrap_or(text).parse().ok()?,
+            ScalarValue::Text(text) => text.trim_prefix("AS").parse().ok()?,
             ScalarValue::Number(number)
                 if number.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&number) =>
             {

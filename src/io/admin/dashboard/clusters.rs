@@ -114,8 +114,8 @@ pub(super) fn render_clusters(data: &DashboardData) -> Html {
 /// Renders the table of the clusters in `rows`. A second line explains a cluster's problems, if it has any.
 fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     let clusters = || rows.iter().map(|row| row.cluster);
-    let loads = clusters()
-        .map(|cluster| ClusterUtilization::from_cluster(cluster).map(render_load).unwrap_or_default());
+    let loads =
+        clusters().map(|cluster| ClusterUtilization::from_cluster(cluster).map_or_default(render_load));
     let timelines = clusters().map(|cluster| graphs::render_cluster_timeline(data, cluster));
     let controls = clusters().map(|cluster| actions::render_cluster_actions(data, cluster));
     let columns = [
@@ -125,7 +125,7 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     ];
     let column_count = 5 + columns.iter().filter(|column| column.is_shown()).count();
 
-    let hues = data.map.as_ref().map(map::assign_hues).unwrap_or_default();
+    let hues = data.map.as_ref().map_or_default(map::assign_hues);
     let find_hue = |cluster: &ClusterStatus| {
         let served = &data.map.as_ref().ok()?.clusters;
         hues.get(served.iter().position(|served| *served.cluster == *cluster.cluster)?).copied()

@@ -74,7 +74,7 @@ pub(super) fn date_part(timestamp: &str) -> &str {
 
 /// Returns a domain name without its trailing dot.
 pub(super) fn strip_trailing_dot(owner: &str) -> &str {
-    owner.strip_suffix('.').unwrap_or(owner)
+    owner.trim_suffix('.')
 }
 
 #[cfg(test)]

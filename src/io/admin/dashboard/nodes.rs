@@ -86,7 +86,7 @@ pub(super) fn render_nodes(data: &DashboardData, cluster: &ClusterStatus) -> Htm
 }
 
 fn render_node_table(data: &DashboardData, cluster: &ClusterStatus, rows: &[NodeRow]) -> Html {
-    let loads = rows.iter().map(|row| row.utilization.map(render_load).unwrap_or_default());
+    let loads = rows.iter().map(|row| row.utilization.map_or_default(render_load));
     let timelines = rows.iter().map(|row| graphs::render_node_timeline(data, cluster, &row.status.node));
     let controls = rows.iter().map(|row| actions::render_node_actions(data, cluster, &row.status));
     let columns = [

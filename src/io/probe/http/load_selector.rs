@@ -112,7 +112,7 @@ fn sample_lines<'t>(name: &str, text: &'t str) -> impl Iterator<Item = &'t str> 
 /// Returns whether a `# TYPE` line says that series called `name` can exist. OpenMetrics declares a counter without
 /// the `_total` that its series have.
 fn is_declared(name: &str, text: &str) -> bool {
-    let family = name.strip_suffix("_total").unwrap_or(name);
+    let family = name.trim_suffix("_total");
     let mut types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.trim().split_once(' '));
     match types.find(|(declared, kind)| *declared == name || (*declared, *kind) == (family, "counter")) {
         Some((declared, "counter")) => sample_lines(declared, text)

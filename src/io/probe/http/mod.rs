@@ -28,7 +28,7 @@ use steerdns_core::health::probe_details::ProbeDetail;
 /// A server's clock skew is reported again when it changes by at least this much.
 const SKEW_CHANGE_THRESHOLD_SECS: u64 = 60;
 /// A server's clock skew is reported again after this time, even if it is unchanged.
-const SKEW_REPORT_INTERVAL: Duration = Duration::from_secs(600);
+const SKEW_REPORT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Adds any load that the node reports in a header, and the skew of its clock, to `details`.
 pub(super) async fn probe_http(

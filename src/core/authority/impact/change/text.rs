@@ -58,7 +58,7 @@ impl ChangeReport {
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
         if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
-            let note = size_share(&group.unanswered).map(format_size_note).unwrap_or_default();
+            let note = size_share(&group.unanswered).map_or_default(format_size_note);
             parts.push(format!(
                 "{share} of the clients of {}{note} get NO USABLE ANSWER",
                 group.format_names()
@@ -69,7 +69,7 @@ impl ChangeReport {
             let share = format_percent(group.moved.share);
             let note = match group.moved.queries {
                 Some(queries) => format!(" ({} of queries)", format_percent(queries)),
-                None => size_share(&group.moved).map(format_size_note).unwrap_or_default(),
+                None => size_share(&group.moved).map_or_default(format_size_note),
             };
             let (bound, verb) =
                 if group.spread_answers.is_some() { ("up to ", "may move") } else { ("", "move") };

@@ -12,7 +12,7 @@ use crate::observability::alert::manager::StoredAlert;
 
 /// A cluster is flapping once it has gone down [`FLAP_THRESHOLD`] times within this window, and until it has
 /// stayed up for as long.
-const FLAP_WINDOW: Duration = Duration::from_secs(1800);
+const FLAP_WINDOW: Duration = Duration::from_mins(30);
 const FLAP_THRESHOLD: usize = 3;
 
 /// Counts how often clusters go down, across calls to [`FlapMonitor::update`]. The counts survive a reload.

@@ -15,7 +15,7 @@ const MIN_FAILED_ATTEMPTS: usize = 3;
 const MIN_FAILING_TIME: Duration = Duration::from_secs(30);
 /// How long a dropped notification is reported unless another one is delivered. No retry follows that could
 /// show a recovery.
-const DROP_REPORT_TIME: Duration = Duration::from_secs(3600);
+const DROP_REPORT_TIME: Duration = Duration::from_hours(1);
 
 /// Tracks the failed attempts to notify one destination since its last successful one. All times are Unix
 /// time.

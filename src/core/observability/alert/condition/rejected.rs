@@ -12,9 +12,9 @@ use crate::dns::wire::name::Name;
 const REJECTION_THRESHOLD: u64 = 3;
 /// A client is considered to have stopped retrying after three times its longest pause between rejections,
 /// but no sooner than this. external-dns retries every minute by default.
-const MIN_QUIET_PERIOD: Duration = Duration::from_secs(180);
+const MIN_QUIET_PERIOD: Duration = Duration::from_mins(3);
 /// Rejections that are further apart than this are unrelated.
-const MAX_QUIET_PERIOD: Duration = Duration::from_secs(1800);
+const MAX_QUIET_PERIOD: Duration = Duration::from_mins(30);
 
 /// The sender of an UPDATE. All values come from the configuration, which bounds their number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{AlertCondition, AlertKind};
 
 /// The period over which answers are counted.
-const WINDOW: Duration = Duration::from_secs(300);
+const WINDOW: Duration = Duration::from_mins(5);
 /// The minimum number of steered answers in [`WINDOW`] needed to draw a conclusion. An operator's own queries
 /// from localhost stay below it.
 const MIN_SAMPLE_SIZE: u64 = 50;

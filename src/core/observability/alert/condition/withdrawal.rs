@@ -8,7 +8,7 @@ use super::{AlertCondition, AlertKind, sanitize_line};
 use crate::base::time::parse_rfc3339;
 
 /// How long a nameserver can be withdrawn without an alert. Most maintenance ends sooner.
-const MAINTENANCE_WINDOW: Duration = Duration::from_secs(4 * 3600);
+const MAINTENANCE_WINDOW: Duration = Duration::from_hours(4);
 
 /// An operator's request that routers and load balancers stop sending queries to this nameserver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -55,7 +55,7 @@ const SHORT_SUMMARY_CHARS: usize = 100;
 const FLEET_SERVER_LABEL: &str = "fleet";
 /// Alertmanager considers an alert resolved this long after its last report. This is four times the reporting
 /// interval.
-const ALERTMANAGER_TIMEOUT: Duration = Duration::from_secs(240);
+const ALERTMANAGER_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// What every message includes in addition to its alerts.
 #[derive(Clone, Copy, Debug)]

@@ -61,7 +61,7 @@ fn describe_events(group: &[&MergedEntry<ReportEvent>]) -> String {
     // Each server of a fleet logs the same nodes, but not always in the same steps.
     let mut by_server: HashMap<&str, [usize; 4]> = HashMap::new();
     for entry in group {
-        let counts = inventory_change(&entry.content).map(node_counts).unwrap_or_default();
+        let counts = inventory_change(&entry.content).map_or_default(node_counts);
         for server in &entry.servers {
             let totals = by_server.entry(server).or_default();
             *totals = std::array::from_fn(|index| totals[index].saturating_add(counts[index]));

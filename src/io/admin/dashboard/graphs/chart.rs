@@ -61,7 +61,7 @@ impl ChartLayer {
 
     /// Joins the values with commas, for `graphs.js`. A missing value is an empty field.
     fn join_values(&self) -> String {
-        let fields = self.values.iter().map(|value| value.map(format_plain).unwrap_or_default());
+        let fields = self.values.iter().map(|value| value.map_or_default(format_plain));
         fields.collect::<Vec<_>>().join(",")
     }
 
