@@ -22,7 +22,7 @@ jobs:
     timeout-minutes: 15
     container: registry.example.com/steerdns:ci     # your image, built with `--target ci`
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0                            # `steerdns diff` needs the base commit
           persist-credentials: false
