@@ -405,10 +405,11 @@ impl FleetScenario<'_> {
         }
     }
 
-    /// Records a violation unless both `origins`, the nameservers on which the overrides were set, have
-    /// exactly one audit log line about the conflict.
+    /// `origins` are the nameservers on which the overrides were set, the loser first. Records a violation unless
+    /// the loser has exactly one audit log line about the conflict. The winner has none if the loser receives the
+    /// winning override from a third member first.
     fn check_conflict_logged(&mut self, origins: [usize; 2], cluster: usize) {
-        for server in origins {
+        for (server, expected) in origins.into_iter().zip([1..=1, 0..=1]) {
             let audit = self.servers[server].run_command(&["audit", "--last", "1000"]);
             let is_conflict_line = |line: &str| {
                 line.contains("contradiction")
@@ -416,10 +417,11 @@ impl FleetScenario<'_> {
                     && origins.iter().all(|origin| line.contains(&self.servers[*origin].name))
             };
             let count = audit.lines().filter(|line| is_conflict_line(line)).count();
-            if count != 1 {
+            if !expected.contains(&count) {
                 let name = &self.servers[server].name;
-                self.violations
-                    .push(format!("expected 1 conflict in the audit log of {name}, found {count}:\n{audit}"));
+                self.violations.push(format!(
+                    "expected {expected:?} conflicts in the audit log of {name}, found {count}:\n{audit}"
+                ));
             }
         }
     }
