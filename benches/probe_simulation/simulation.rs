@@ -264,6 +264,7 @@ impl ProbeSimulation {
                 probe_addr: SocketAddr::new(address, 80),
                 check: check.clone(),
                 named_host: None,
+                site: None,
             })
         });
         let specs: Vec<_> = specs.collect();

@@ -38,7 +38,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(400);
 
 fn probe_spec(kind: CheckKind, addr: SocketAddr) -> ProbeSpec {
     let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: addr.ip(), check: "c".into() };
-    ProbeSpec { key, probe_addr: addr, check: Arc::new(health_check(kind, addr.port())), named_host: None }
+    ProbeSpec {
+        key,
+        probe_addr: addr,
+        check: Arc::new(health_check(kind, addr.port())),
+        named_host: None,
+        site: None,
+    }
 }
 
 /// Returns a health check with the defaults of clusters.toml and a short timeout.
@@ -670,7 +676,13 @@ fn build_targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
         let address = IpAddr::from([192, 0, 2, index as u8]);
         let check = HealthCheck { key: kind.as_str().into(), ..health_check(kind.clone(), addr.port()) };
         let key = TargetKey { cluster: "sin".into(), node: "n".into(), address, check: check.key.clone() };
-        let spec = Arc::new(ProbeSpec { key, probe_addr: *addr, check: Arc::new(check), named_host: None });
+        let spec = Arc::new(ProbeSpec {
+            key,
+            probe_addr: *addr,
+            check: Arc::new(check),
+            named_host: None,
+            site: None,
+        });
         ProbeTarget {
             cluster: ClusterId(0),
             node: 0,

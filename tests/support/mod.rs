@@ -72,6 +72,7 @@ pub fn parse_zone(origin: &str, text: &str) -> ZoneInput {
         challenges,
         secondaries: SecondariesConfig::default(),
         dnssec: None,
+        exposed_role: None,
         dynamic: None,
     }
 }

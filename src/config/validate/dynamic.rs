@@ -64,7 +64,7 @@ pub(super) fn mark_writer_clusters<'i>(
         .filter_map(|zone| zone.steering.dynamic.as_ref())
         .flat_map(|section| &section.writer_clusters)
     {
-        if let Some(id) = inventory.find_id(&key.value) {
+        for id in inventory.ids().filter(|id| inventory.cluster(*id).has_name(&key.value)) {
             marked.to_mut().clusters[usize::from(id.0)].writer = Some(key.value.clone());
         }
     }
@@ -108,13 +108,13 @@ fn resolve_dynamic_zone(
     // An unknown cluster is reported with the zone's service.
     let cluster = |(key, key_names): &ClusterTsigKeys| {
         let keys = resolve_keys(key_names);
-        inventory.find_id(&key.value).map(|_| WritingCluster { key: key.value.clone(), keys })
+        inventory.find_named(&key.value).next().map(|_| WritingCluster { key: key.value.clone(), keys })
     };
     let clusters: Vec<WritingCluster> = raw.writer_clusters.iter().filter_map(cluster).collect();
     let keys = resolve_keys(&raw.keys);
 
     for (key, _) in &raw.writer_clusters {
-        if inventory.find_id(&key.value).is_some_and(|id| inventory.cluster(id).is_external()) {
+        if inventory.find_named(&key.value).any(Cluster::is_external) {
             let message = format!(
                 "cluster `{}` is an external target, so it cannot publish addresses in a dynamic zone",
                 format_value(&key.value)
@@ -249,15 +249,20 @@ pub(super) fn add_dynamic_clusters(parts: &mut PlanInput, diagnostics: &mut Vec<
             };
             is_shared_per_name |= index == 0 && dynamic_service.has_probes_per_name;
             for &base_id in &policies[usize::from(service.policy.0)].clusters {
+                let base = inventory.cluster(base_id);
+                let writer = dynamic.clusters.iter().map(|writer| &writer.key).find(|key| base.has_name(key));
+                let writer = Arc::clone(writer.unwrap_or(&base.key));
+
                 let id = match ids.get(&base_id) {
                     Some(id) => *id,
                     None => {
                         let name = if is_sharing { &zone.origin } else { &dynamic_service.pattern };
-                        add_writer_cluster(inventory, base_id, name, (&placeholder, capacity), diagnostics)?
+                        let twin = build_writer_cluster(inventory, base, &writer, &placeholder, capacity);
+                        add_writer_cluster(inventory, base_id, twin, name, diagnostics)?
                     }
                 };
                 ids.insert(base_id, id);
-                dynamic_service.clusters.push((Arc::clone(&inventory.cluster(base_id).key), id));
+                dynamic_service.clusters.push((writer, id));
             }
             remap_service_policy(service, policies, ids);
         }
@@ -285,22 +290,45 @@ fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool
     })
 }
 
-/// Returns the cluster that will hold the addresses that cluster `id` registers: `id` itself if it has no
-/// configured nodes, or else a copy named after the zone or name pattern `name`. Reports an error and returns
-/// `None` if there are too many clusters.
+/// Returns the cluster that holds the addresses that `writer` registers. That is `base`, or its whole site.
+fn build_writer_cluster(
+    inventory: &Inventory,
+    base: &Cluster,
+    writer: &Arc<str>,
+    placeholder: &Node,
+    capacity: Option<u64>,
+) -> Cluster {
+    let mut cluster = Cluster {
+        key: Arc::clone(writer),
+        nodes: vec![placeholder.clone()],
+        writer: Some(Arc::clone(writer)),
+        capacity,
+        capacity_per_node: None,
+        discovery: None,
+        role: None,
+        ..base.clone()
+    };
+
+    if base.part_of.as_ref() == Some(writer) {
+        cluster.part_of = None;
+        // An override of only one role does not apply to the site.
+        if inventory.find_named(writer).any(|part| part.static_override != base.static_override) {
+            cluster.static_override = None;
+        }
+    }
+    cluster
+}
+
+/// Adds `cluster` in the place of cluster `id` if that has no configured nodes, or else under a key that is derived from
+/// the zone or name pattern `name`. Reports an error and returns `None` if there are too many clusters.
 fn add_writer_cluster(
     inventory: &mut Inventory,
     id: ClusterId,
+    cluster: Cluster,
     name: &Name,
-    (placeholder, capacity): (&Node, Option<u64>),
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Option<ClusterId> {
-    let base = inventory.cluster(id);
-    let nodes = vec![placeholder.clone()];
-    let writer = Some(Arc::clone(&base.key));
-    let cluster =
-        Cluster { nodes, writer, capacity, capacity_per_node: None, discovery: None, ..base.clone() };
-    if base.nodes.is_empty() {
+    if inventory.cluster(id).nodes.is_empty() {
         inventory.clusters[usize::from(id.0)] = cluster;
         return Some(id);
     }
@@ -346,8 +374,7 @@ fn unique_twin_key(cluster: &str, name: &Name, inventory: &Inventory) -> Arc<str
     let key: String =
         cluster.chars().chain(['-']).chain(label.map(|byte| char::from(*byte))).take(58).collect();
     let keys = std::iter::once(key.clone()).chain((2..).map(|number| format!("{key}-{number}")));
-    let is_free =
-        |key: &String| inventory.clusters.iter().all(|cluster| !cluster.key.eq_ignore_ascii_case(key));
+    let is_free = |key: &String| inventory.clusters.iter().all(|cluster| !cluster.has_name(key));
     keys.into_iter().find(is_free).unwrap_or_default().into()
 }
 

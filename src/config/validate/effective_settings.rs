@@ -110,7 +110,8 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
     for cluster in &parts.inventory.clusters {
         if cluster.country.is_some()
             && cluster.country == cluster.location.map(likely_country)
-            && let Some(object) = settings.0.get_mut(&(SettingsSection::Clusters, cluster.key.to_string()))
+            && let Some(object) =
+                settings.0.get_mut(&(SettingsSection::Clusters, cluster.site_key().to_string()))
         {
             object.remove("country");
         }

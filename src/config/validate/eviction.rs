@@ -15,7 +15,8 @@ pub(super) fn check_hook_filters(config: &ParsedConfig, diagnostics: &mut Vec<Di
         return;
     }
 
-    let clusters = || config.clusters.clusters.iter().map(|cluster| &*cluster.key.value);
+    let clusters =
+        || config.clusters.clusters.iter().flat_map(|cluster| [cluster.site_key(), &*cluster.key.value]);
     for cluster in config.server.evict.iter().flat_map(|hook| &hook.clusters) {
         if !clusters().any(|known| *known == *cluster.value) {
             let message = format!("unknown cluster `{}` in an eviction hook", format_value(&cluster.value));

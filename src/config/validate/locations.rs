@@ -34,15 +34,14 @@ pub(super) fn check_locations(
         else {
             continue;
         };
-        let key = &cluster.key;
+        let key = cluster.site_key();
         if (location.lat(), location.lon()) == (0.0, 0.0) {
-            let message =
-                format!("cluster `{}` is located at [0, 0], in the ocean", format_value(&key.value));
+            let message = format!("cluster `{}` is located at [0, 0], in the ocean", format_value(key));
             let hint = "set `place` to the cluster's latitude and longitude; steerdns uses the location to find \
                         each client's nearest cluster";
-            diagnostics.push(Diagnostic::warning(key.span.clone(), message).with_hint(hint));
+            diagnostics.push(Diagnostic::warning(cluster.key.span.clone(), message).with_hint(hint));
         } else {
-            diagnostics.extend(lint_location("cluster", &key.value, location, span, &land));
+            diagnostics.extend(lint_location("cluster", key, location, span, &land));
         }
     }
     for vantage in &file.vantages {

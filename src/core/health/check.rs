@@ -171,9 +171,17 @@ pub struct CompositeCheck {
     pub min_up: u8,
     /// The component checks, lowest layer first. Each occurs once, and none is this check itself.
     pub components: Vec<CheckId>,
+    /// Whether this is generated for a cluster's hostname from the checks of several services. It then ignores a component
+    /// that fails on every node, because the hostname still serves the other services. Those checks raise the alerts.
+    pub is_for_hostname: bool,
 }
 
 impl CheckKind {
+    /// See [`CompositeCheck::is_for_hostname`].
+    pub(crate) fn is_for_hostname(&self) -> bool {
+        matches!(self, CheckKind::Composite(composite) if composite.is_for_hostname)
+    }
+
     /// Returns the kind's name in the configuration, alerts and the state directory. A composite check is
     /// called `several`, which the configuration writes as `all`, `any` or `at-least`.
     pub fn as_str(&self) -> &'static str {
@@ -246,6 +254,22 @@ impl CheckKind {
             | CheckKind::Composite(_) => None,
         }
     }
+}
+
+/// Returns `false` only if the check shows which protocols a service uses, and browsers support none.
+pub fn may_serve_browsers(checks: &[Arc<HealthCheck>], check: CheckId) -> bool {
+    const RTMP_PORT: u16 = 1935;
+
+    let supported = leaf_checks(checks, check).into_iter().filter_map(|id| {
+        let check = &checks[usize::from(id.0)];
+        match check.kind.properties().clients {
+            ServedClients::HttpClients | ServedClients::MaybeBrowsers => Some(true),
+            ServedClients::NoBrowsers => Some(false),
+            ServedClients::DependsOnPort => Some(check.port != RTMP_PORT),
+            ServedClients::Unknown => None,
+        }
+    });
+    supported.reduce(|a, b| a || b).unwrap_or(true)
 }
 
 /// Returns the checks that send probes for `check`, without duplicates: the check itself or, for a composite

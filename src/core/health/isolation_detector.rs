@@ -58,8 +58,13 @@ impl IsolationConfig {
                 address: address.ip(),
                 check: CANARY_KEY.into(),
             };
-            let spec =
-                Arc::new(ProbeSpec { key, probe_addr: *address, check: check.clone(), named_host: None });
+            let spec = Arc::new(ProbeSpec {
+                key,
+                probe_addr: *address,
+                check: check.clone(),
+                named_host: None,
+                site: None,
+            });
             ProbeTarget {
                 cluster: ClusterId(0),
                 node: 0,

@@ -125,7 +125,7 @@ mod tests {
             check: "edge".into(),
         };
         let check = Arc::new(HealthCheck::new("edge", CheckKind::Tcp, 80));
-        ProbeSpec { key, probe_addr: (address, 80).into(), check, named_host: None }
+        ProbeSpec { key, probe_addr: (address, 80).into(), check, named_host: None, site: None }
     }
 
     fn assignment(name: &str, members: &[&str], unable: &[&str], spec: &ProbeSpec) -> ProbeAssignment {

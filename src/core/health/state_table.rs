@@ -11,6 +11,7 @@ mod records;
 mod reload;
 pub mod transfer;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use self::coverage::ResultCoverage;
 use super::certificate::CertificateExpiry;
-use super::check::{CheckKind, HealthCheck};
+use super::check::{CheckKind, CompositeCheck, HealthCheck};
 use super::composite::combine_verdicts;
 use super::first_success::FirstSuccess;
 use super::probe_details::{ProbeDetail, SelfReport};
@@ -234,6 +235,7 @@ impl HealthTable {
             let never_up = ids.map(|id| self.entry(*id)).filter(|entry| !entry.first_success.has_been_up());
             return never_up.map(|entry| usize::from(entry.target.member)).collect();
         };
+        let composite = self.effective_composite(checks, cluster, composite, family);
         let layers = composite.components.iter();
         let layers: Vec<MemberSet> =
             layers.map(|layer| self.never_up_members(checks, cluster, *layer, family)).collect();
@@ -267,6 +269,7 @@ impl HealthTable {
             return ids.map(|id| self.entry(*id).member_verdict()).collect();
         };
 
+        let composite = self.effective_composite(checks, cluster, composite, family);
         let layers =
             composite.components.iter().map(|layer| self.pool_verdicts(checks, cluster, *layer, family));
         let layers: Vec<_> = layers.collect();
@@ -307,6 +310,29 @@ impl HealthTable {
         };
 
         (0..members).map(combine_member).collect()
+    }
+
+    /// Omits the components that a [hostname's check](CompositeCheck::is_for_hostname) currently ignores.
+    fn effective_composite<'c>(
+        &self,
+        checks: &[Arc<HealthCheck>],
+        cluster: ClusterId,
+        composite: &'c CompositeCheck,
+        family: IpFamily,
+    ) -> Cow<'c, CompositeCheck> {
+        if !composite.is_for_hostname {
+            return Cow::Borrowed(composite);
+        }
+
+        let mut components = composite.components.clone();
+        components.retain(|check| {
+            let verdicts = self.pool_verdicts(checks, cluster, *check, family);
+            verdicts.iter().any(|member| member.verdict != Verdict::Down)
+        });
+        if components.is_empty() {
+            return Cow::Borrowed(composite);
+        }
+        Cow::Owned(CompositeCheck { min_up: components.len() as u8, components, is_for_hostname: true })
     }
 
     /// Returns `None` if the change affects neither DNS responses nor displayed details.

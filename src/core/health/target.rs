@@ -33,6 +33,8 @@ pub struct ProbeSpec {
     /// Set if clients reach the target by name. Probes then go to an address of that name, on the port of
     /// `probe_addr`.
     pub named_host: Option<Arc<NamedHost>>,
+    /// See [`Cluster::part_of`](crate::topology::cluster::Cluster::part_of).
+    pub site: Option<Arc<str>>,
 }
 
 /// How to resolve a target that clients reach by name.
@@ -57,6 +59,11 @@ impl NamedHost {
 }
 
 impl ProbeSpec {
+    /// Returns the key under which clusters.toml defines the target's cluster.
+    pub fn site_key(&self) -> &str {
+        self.site.as_ref().unwrap_or(&self.key.cluster)
+    }
+
     /// Returns whether `other` has the same key and sends the same probe. Intervals and thresholds may
     /// differ.
     pub(crate) fn is_same_target(&self, other: &ProbeSpec) -> bool {
@@ -175,7 +182,13 @@ fn build_cluster_targets(
                 check: health_check.key.clone(),
             };
             let probe_addr = address.probe_endpoint(&health_check.key, health_check.port);
-            let spec = Arc::new(ProbeSpec { key, probe_addr, check: health_check.clone(), named_host: None });
+            let spec = Arc::new(ProbeSpec {
+                key,
+                probe_addr,
+                check: health_check.clone(),
+                named_host: None,
+                site: site.part_of.clone(),
+            });
 
             let is_discovered = node.origin.is_discovered();
             targets.push(ProbeTarget {

@@ -3,6 +3,7 @@
 //! An edit *renames* one if its addresses pass to a single other name, and none passes from or to anything else. It may
 //! also gain unused addresses and lose some. The definition is symmetric, so the revert of a rename is a rename too.
 //! Clusters that share machines can be renamed together if their addresses or node names tell them apart.
+//! A role that keeps its site is the same cluster, whether it is named `fra` or `fra-edge`.
 //! After any other edit, state stays with the name.
 
 use std::cell::LazyCell;
@@ -43,7 +44,27 @@ impl<'i> Renames<&'i str> {
         }));
         renames.add_clusters_with_same_members(old, new, |_| None);
         renames.add_clusters_with_same_members(old, new, |node| Some(&node.key));
+        renames.pair_roles(old, new);
         renames
+    }
+
+    /// Pairs by role if a site gains its second role or loses it, because its roles usually share machines.
+    fn pair_roles(&mut self, old: &'i Inventory, new: &'i Inventory) {
+        for before in old.clusters.iter().filter(|cluster| cluster.role.is_some()) {
+            let is_same_role =
+                |after: &&Cluster| after.site_key() == before.site_key() && after.role == before.role;
+            let Some(after) = new.clusters.iter().find(is_same_role) else { continue };
+            if before.key == after.key {
+                continue;
+            }
+
+            if let Some(other) = self.new_names.insert(&before.key, &after.key) {
+                self.old_names.remove(other);
+            }
+            if let Some(other) = self.old_names.insert(&after.key, &before.key) {
+                self.new_names.remove(other);
+            }
+        }
     }
 
     /// Pairs the remaining clusters whose names only one of the configurations has.

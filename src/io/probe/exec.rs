@@ -246,7 +246,7 @@ fn target_variables(spec: &ProbeSpec) -> [(&'static str, String); 5] {
         spec.probe_addr.ip().to_string(),
         if port == 0 { String::new() } else { port.to_string() },
         spec.key.node.to_string(),
-        spec.key.cluster.to_string(),
+        spec.site_key().to_owned(),
         spec.format_address(),
     ];
     let mut names = steerdns_core::health::check::EXEC_VARIABLES.into_iter();

@@ -40,10 +40,9 @@ use super::{
 };
 use crate::handler::CachedClock;
 use steerdns_core::authority::content_steering::{
-    Pathway, PathwayError, PathwayRanking, SteeredPlayer, rank_pathways,
+    Pathway, PathwayError, PathwayIds, PathwayRanking, SteeredPlayer, rank_pathways,
 };
 use steerdns_core::dns::wire::edns::ClientSubnet;
-use steerdns_core::topology::cluster::Inventory;
 
 const MANIFEST_TYPE: &str = "application/vnd.apple.steering-list";
 /// The pathway of playlists that do not name one.
@@ -82,11 +81,12 @@ pub(super) async fn handle_get(
 
     let now = CachedClock::start().now();
     let snapshot = snapshot_cell.load();
-    let inventory = &snapshot.plan.inventory;
+    let service = parse_domain_name(service).ok();
+    let ids = PathwayIds::for_service(&snapshot.plan, service.as_ref());
     let base_param = request.non_empty_param("base");
     let assumed_last_request = now.unix_secs.saturating_sub(2 * u64::from(context.config.max_ttl_secs));
     let PlayerReport { base, used, current, is_starting_on_base } =
-        parse_player_report(request, inventory, assumed_last_request);
+        parse_player_report(request, ids, assumed_last_request);
 
     let subnet = select_client_subnet(
         request.non_empty_param("edns_client_subnet"),
@@ -102,7 +102,7 @@ pub(super) async fn handle_get(
     let network = subnet.and_then(|network| ClientSubnet::new(network.address(), network.prefix_len()));
     let player =
         SteeredPlayer { address: request.client.endpoints.peer.ip(), network, current_pathway: current };
-    let pathway_set = parse_domain_name(service).map_err(|_| PathwayError::UnknownService);
+    let pathway_set = service.ok_or(PathwayError::UnknownService);
     let pathway_set =
         pathway_set.and_then(|name| rank_pathways(&snapshot, &name, player, context.config.pathways, now));
     let (pathway_set, ttl_secs) = match (pathway_set, base_param) {
@@ -124,7 +124,7 @@ pub(super) async fn handle_get(
     let player_ip = network.and_then(|network| network.address()).unwrap_or(player.address);
     for (pathway, throughput) in used {
         context.config.player_stats.record_report(
-            &inventory.cluster(pathway.cluster).key,
+            &snapshot.plan.inventory.cluster(pathway.cluster).key,
             player_ip,
             throughput,
             now.unix_secs,
@@ -133,7 +133,7 @@ pub(super) async fn handle_get(
 
     let ttl_secs = apply_polling_backoff(ttl_secs, parse_time_param(request, "due"), now.unix_secs);
     let ttl_secs = if is_starting_on_base { ttl_secs.max(STARTUP_TTL_SECS) } else { ttl_secs };
-    let (mut priority, clones) = build_priority_and_clones(inventory, &pathway_set, base);
+    let (mut priority, clones) = build_priority_and_clones(ids, &pathway_set, base);
     if is_starting_on_base {
         priority.sort_by_key(|id| id != base);
     }
@@ -171,7 +171,7 @@ struct PlayerReport<'a> {
 /// (Unix seconds), and to be playing if it reports a pathway other than the one in its playlist.
 fn parse_player_report<'a>(
     request: &'a HttpRequestInfo,
-    inventory: &Inventory,
+    ids: PathwayIds<'_>,
     assumed_last_request: u64,
 ) -> PlayerReport<'a> {
     let mut reported = parse_reported_pathways(|key| request.param(key));
@@ -181,7 +181,7 @@ fn parse_player_report<'a>(
     let is_playing = is_reload || reported.iter().any(|(key, _)| *key != base);
     // Behind a proxy, DASH players get no `RELOAD-URI`, so any of their requests may be a later one.
     let is_first_request = !is_playing && (request.url.is_some() || request.param("_HLS_pathway").is_some());
-    let is_known_base = is_known_pathway(inventory, base);
+    let is_known_base = is_known_pathway(ids, base);
     let is_starting_on_base = is_first_request && !reported.is_empty() && !is_known_base;
     // In its first request, a player only reports where it would start, and has not measured anything.
     if !is_reload && request.url.is_some() {
@@ -190,7 +190,7 @@ fn parse_player_report<'a>(
     let used: Vec<_> = reported
         .into_iter()
         .filter(|(key, _)| is_known_base || *key != base)
-        .filter_map(|(key, throughput)| Some((Pathway::parse(inventory, key)?, throughput)))
+        .filter_map(|(key, throughput)| Some((ids.parse(key)?, throughput)))
         .collect();
     let last_request = parse_time_param(request, "asked").unwrap_or_default().max(assumed_last_request);
     let current = if is_playing { used.last().map(|(pathway, _)| (*pathway, last_request)) } else { None };
@@ -199,8 +199,8 @@ fn parse_player_report<'a>(
 
 /// Requires exactly the ID of a configured cluster or node. An ID that a playlist defines itself, such as
 /// `cdn.fra`, may only look like that of a removed node, and does not count.
-fn is_known_pathway(inventory: &Inventory, id: &str) -> bool {
-    Pathway::parse(inventory, id).is_some_and(|pathway| pathway.id(inventory) == id)
+fn is_known_pathway(ids: PathwayIds<'_>, id: &str) -> bool {
+    ids.parse(id).is_some_and(|pathway| ids.format(pathway) == id)
 }
 
 /// Parses a parameter that this server put into `RELOAD-URI`, as Unix seconds. Returns `None` if it is
@@ -241,15 +241,15 @@ fn parse_reported_pathways<'a>(param: impl Fn(&str) -> Option<&'a str>) -> Vec<(
 /// Builds `PATHWAY-PRIORITY` and `PATHWAY-CLONES`. Pathways that are out of rotation get a clone too, because
 /// video.js ignores clones added later.
 fn build_priority_and_clones(
-    inventory: &Inventory,
+    ids: PathwayIds<'_>,
     pathway_set: &PathwayRanking,
     base: &str,
 ) -> (Vec<String>, Vec<Value>) {
     let mut clones = Vec::new();
     let mut priority: Vec<String> =
-        pathway_set.available.iter().map(|(pathway, _)| pathway.id(inventory)).collect();
+        pathway_set.available.iter().map(|(pathway, _)| ids.format(*pathway)).collect();
     for (pathway, host) in pathway_set.available.iter().chain(&pathway_set.unavailable) {
-        let id = pathway.id(inventory);
+        let id = ids.format(*pathway);
         if id != base {
             let host = host.to_string();
             let replacement = json!({ "HOST": host.trim_end_matches('.'), "PARAMS": {} });
@@ -257,7 +257,7 @@ fn build_priority_and_clones(
         }
     }
     // With a single entry, hls.js would not fail over by itself when segments fail.
-    if priority.iter().all(|id| id != base) && (!is_known_pathway(inventory, base) || priority.len() <= 1) {
+    if priority.iter().all(|id| id != base) && (!is_known_pathway(ids, base) || priority.len() <= 1) {
         priority.push(base.to_owned());
     }
     (priority, clones)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::handle::ServerHandle;
 use crate::requests::PublisherRequest;
-use crate::traffic::drill_targets::{matching_addresses, resolve_selectors};
+use crate::traffic::drill_targets::{DrilledAddresses, resolve_selectors};
 use steerdns_core::authority::impact::clients::select_monitored_queries;
 use steerdns_core::authority::plan::ServiceRoute;
 use steerdns_core::authority::snapshot::Snapshot;
@@ -93,7 +93,8 @@ fn local_query_address(listen_addr: SocketAddr) -> SocketAddr {
 /// Returns queries that, when sent from `resolver`, are currently answered with the nodes that `kill`
 /// selects.
 fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAddr) -> Vec<DrillTestQuery> {
-    let failing: Vec<IpAddr> = matching_addresses(&snapshot.plan, kill).into_keys().collect();
+    let drilled = DrilledAddresses::find(&snapshot.plan.inventory, kill);
+    let failing: Vec<IpAddr> = drilled.0.keys().copied().collect();
     // For a dynamic zone, among the names that point to a failing node, pick the one that the most clusters
     // wrote.
     let query_name = |route: &ServiceRoute| {
@@ -103,7 +104,7 @@ fn build_test_queries(snapshot: &Snapshot, kill: &[NodeSelector], resolver: IpAd
         let dynamic_name = names.max_by_key(|(name, entry)| (entry.steered.len(), *name));
         dynamic_name.map_or(&snapshot.plan.service(route.service).owner, |(name, _)| name)
     };
-    let affected = select_monitored_queries(snapshot, &failing, resolver);
+    let affected = select_monitored_queries(snapshot, &drilled.clusters(), &failing, resolver);
     let queries = affected.iter().map(|affected| DrillTestQuery {
         name: query_name(affected.route).to_string(),
         rtype: affected.route.family.rtype().into(),

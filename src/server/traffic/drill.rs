@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-use super::drill_targets::{matching_addresses, resolve_selectors};
+use super::drill_targets::{DrilledAddresses, resolve_selectors};
 use crate::process::random_u64;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
@@ -71,9 +71,9 @@ struct TargetTimeline {
     up: Option<Instant>,
 }
 
-/// When an address was removed from its cluster's DNS responses, and when it returned after the drill.
+/// When an address was removed from its clusters' DNS responses, and when it returned after the drill.
 struct AddressTimeline {
-    cluster: Arc<str>,
+    clusters: Vec<Arc<str>>,
     removed: Option<Instant>,
     restored: Option<Instant>,
 }
@@ -155,12 +155,15 @@ impl DrillRunner {
             ));
         }
 
-        let failing = matching_addresses(plan, &kill);
+        let failing = DrilledAddresses::find(&plan.inventory, &kill);
         // A drill cannot measure addresses that are not in rotation, because the node is drained or down, or
         // its address family is not served.
-        let is_served = |address: &IpAddr| is_in_rotation(before, &failing[address].0, *address);
+        let is_served = |address: &IpAddr| {
+            let clusters = failing.cluster_keys(&plan.inventory, *address);
+            clusters.iter().any(|cluster| is_in_rotation(before, cluster, *address))
+        };
         let (in_rotation, not_in_rotation): (Vec<IpAddr>, Vec<IpAddr>) =
-            failing.keys().copied().partition(is_served);
+            failing.0.keys().copied().partition(is_served);
         if in_rotation.is_empty() {
             return Err(AdminError::conflict(
                 "cannot run a drill: none of the selected nodes is in rotation",
@@ -191,32 +194,33 @@ impl DrillRunner {
 
         let affected_routes =
             plan.routes.iter().filter(|route| route.role != RouteRole::Backup).filter(|route| {
-                let cluster = |key: &Arc<str>| plan.inventory.find_id(key);
                 let policy = plan.service(route.service).policy;
                 let clusters = &plan.policy(policy).clusters;
-                failing.iter().any(|(ip, (key, _))| {
+                failing.0.iter().any(|(ip, nodes)| {
                     IpFamily::from_address(*ip) == route.family
-                        && cluster(key).is_some_and(|id| clusters.contains(&id))
+                        && nodes.iter().any(|(id, _)| clusters.contains(id))
                 })
             });
         let services = affected_routes
             .map(|route| DrillService { service: format_route(&route), ttl_secs: route.ttl_secs })
             .collect();
 
-        let nodes: BTreeSet<_> = failing.values().cloned().collect();
+        let nodes = failing.0.values().flatten();
+        let nodes: NodeKeys = nodes
+            .map(|(id, node)| (Arc::clone(&plan.inventory.cluster(*id).key), Arc::clone(&node.key)))
+            .collect();
+        let format_machine = |address: &IpAddr| failing.format_machine(&plan.inventory, *address);
+        let machines: BTreeSet<String> = failing.0.keys().map(format_machine).collect();
         let selector_names: Vec<String> = kill.iter().map(ToString::to_string).collect();
         let preview = DrillDescription {
             state: DrillState::Dry,
             id: None,
             kill: selector_names.clone(),
-            nodes: nodes.iter().map(|(cluster, node)| format!("{cluster}/{node}")).collect(),
+            nodes: machines.into_iter().collect(),
             addresses: in_rotation.iter().copied().map(format_address).collect(),
             not_in_rotation: not_in_rotation
                 .iter()
-                .map(|address| {
-                    let (cluster, node) = &failing[address];
-                    format!("{cluster}/{node} {}", format_address(*address))
-                })
+                .map(|address| format!("{} {}", format_machine(address), format_address(*address)))
                 .collect(),
             duration_secs: drill_duration.as_secs_f64(),
             services,
@@ -230,7 +234,8 @@ impl DrillRunner {
 
         let who: String = request.who.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
         let new_timeline = |ip: &IpAddr| {
-            (*ip, AddressTimeline { cluster: failing[ip].0.clone(), removed: None, restored: None })
+            let clusters = failing.cluster_keys(&plan.inventory, *ip);
+            (*ip, AddressTimeline { clusters, removed: None, restored: None })
         };
         let targets = before.pools.iter().flat_map(|pools| &pools.targets);
         let expected_to_fail = targets.filter(|status| {
@@ -311,7 +316,8 @@ impl DrillRunner {
         }
 
         for (address, timeline) in &mut run.addresses {
-            let is_served = || is_in_rotation(snapshot, &timeline.cluster, *address);
+            let is_served =
+                || timeline.clusters.iter().any(|cluster| is_in_rotation(snapshot, cluster, *address));
             match timeline.removed {
                 None if !is_over && !is_served() => timeline.removed = Some(now),
                 Some(_) if is_over && timeline.restored.is_none() && is_served() => {

@@ -1,12 +1,11 @@
 //! Resolves the nodes whose failure a drill simulates.
 
 use crate::overrides::resolve_target;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use steerdns_core::authority::plan::Plan;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::cluster::{ClusterId, Inventory, Node};
 use steerdns_io::admin::error::AdminError;
 
 /// Maximum number of targets in one request.
@@ -26,21 +25,39 @@ pub(crate) fn resolve_selectors(
     }
 }
 
-/// Maps each address of the nodes that `kill` selects to its cluster key and node key.
-pub(crate) fn matching_addresses(
-    plan: &Plan,
-    kill: &[NodeSelector],
-) -> BTreeMap<IpAddr, (Arc<str>, Arc<str>)> {
-    let mut matched = BTreeMap::new();
-    for cluster in &plan.inventory.clusters {
-        for node in cluster
-            .nodes
-            .iter()
-            .filter(|node| kill.iter().any(|selector| selector.matches_node(cluster, node)))
-        {
-            let keys = (Arc::clone(&cluster.key), Arc::clone(&node.key));
-            matched.extend(node.addresses.iter().map(|address| (address.ip, keys.clone())));
+/// The nodes that a drill fails. An address can be in several clusters.
+pub(crate) struct DrilledAddresses<'p>(pub(crate) BTreeMap<IpAddr, Vec<(ClusterId, &'p Node)>>);
+
+impl<'p> DrilledAddresses<'p> {
+    pub(crate) fn find(inventory: &'p Inventory, kill: &[NodeSelector]) -> DrilledAddresses<'p> {
+        let mut matched: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for id in inventory.ids() {
+            let cluster = inventory.cluster(id);
+            let is_drilled = |node: &&Node| kill.iter().any(|selector| selector.matches_node(cluster, node));
+            for node in cluster.nodes.iter().filter(is_drilled) {
+                for address in &node.addresses {
+                    matched.entry(address.ip).or_default().push((id, node));
+                }
+            }
         }
+        DrilledAddresses(matched)
     }
-    matched
+
+    pub(crate) fn clusters(&self) -> BTreeSet<ClusterId> {
+        self.0.values().flatten().map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the keys of the clusters in which `address` fails.
+    pub(crate) fn cluster_keys(&self, inventory: &Inventory, address: IpAddr) -> Vec<Arc<str>> {
+        self.0[&address].iter().map(|(id, _)| Arc::clone(&inventory.cluster(*id).key)).collect()
+    }
+
+    /// Returns `cluster/node` for the machine that has `address`, with the site's name if several roles fail.
+    pub(crate) fn format_machine(&self, inventory: &Inventory, address: IpAddr) -> String {
+        let nodes = &self.0[&address];
+        let (id, node) = nodes[0];
+        let cluster = inventory.cluster(id);
+        let name = if nodes.len() > 1 { cluster.site_key() } else { &cluster.key };
+        format!("{name}/{}", node.key)
+    }
 }

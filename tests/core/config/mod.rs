@@ -9,6 +9,7 @@ mod lint_ipv6;
 mod lint_location;
 mod master_files;
 mod no_effect;
+mod roles;
 mod routine_edits;
 pub(crate) mod short_ttl;
 mod wrong_file_kinds;

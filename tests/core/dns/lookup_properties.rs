@@ -509,6 +509,7 @@ proptest! {
             challenges: Vec::new(),
             secondaries: SecondariesConfig::default(),
             dnssec: None,
+            exposed_role: None,
             dynamic: None,
         });
         let parts = PlanInput { zones: parts.collect(), ..PlanInput::default() };

@@ -407,3 +407,21 @@ fn a_load_balancer_shares_its_name_only_with_other_load_balancers() {
     }
     assert_eq!(dynamic_probes(&zone).len(), 1);
 }
+
+#[test]
+fn site_with_roles_registers_its_addresses_once() {
+    let mut files = config_files();
+    let site = "[cluster.jkt]\nplace = 'jkt'\nroles = ['edge', 'ingest']\nnode.jkt-1 = ['192.0.2.91']\n";
+    files.append("zones/clusters.toml", site);
+    files.insert(ZONE_TOML_PATH, &super::DYNAMIC_TOML.replace("\nsin = ", "\njkt = "));
+    let mut zone = DynamicZoneFixture::from_files(&files);
+    zone.update_and_probe("sin", &["add app 60 A 203.0.113.1"]);
+    zone.update_and_probe("ams", &["add app 60 A 203.0.113.101"]);
+    assert_eq!(zone.viewer_answers("app"), ["203.0.113.1", "203.0.113.101"]);
+    assert_eq!(dynamic_probes(&zone).len(), 2);
+
+    zone.server.sim.apply_override("drain", "jkt-edge", None).unwrap();
+    assert_eq!(zone.viewer_answers("app")[0], "203.0.113.1");
+    zone.server.sim.apply_override("drain", "jkt", None).unwrap();
+    assert_eq!(zone.viewer_answers("app")[0], "203.0.113.101");
+}

@@ -55,7 +55,10 @@ fn answer(sim: &SimServer) -> Vec<String> {
     let player = SteeredPlayer { address: [11, 0, 0, 1].into(), network: None, current_pathway: None };
     let now = QueryTime { instant: sim.now, unix_secs: 0 };
     let ranking = rank_pathways(&sim.snapshot, &service, player, PathwaySettings::default(), now).unwrap();
-    assert_eq!(ranking.available[0].0.id(&sim.snapshot.plan.inventory) == "fra", own == FRANKFURT);
+    assert_eq!(
+        &*sim.snapshot.plan.inventory.cluster(ranking.available[0].0.cluster).key == "fra",
+        own == FRANKFURT
+    );
     own
 }
 

@@ -863,3 +863,25 @@ fn memory_does_not_grow_with_ever_new_nodes() {
     assert!(growth.min() < Some(200), "{heap_bytes:?}");
     assert_eq!(count_nodes(&sim.restart_after(SECOND)), [5, 0, 0]);
 }
+
+#[test]
+fn empty_list_keeps_the_nodes_of_clusters_that_share_an_inventory() {
+    let mut files = config_files(INVENTORY);
+    files.append(
+        "small/clusters.toml",
+        &format!("[cluster.twin]\nplace = 'jkt'\ninventory = {{ {INVENTORY} }}\n"),
+    );
+    let mut sim = start_server(&files);
+    let entries = [InventoryEntry::new(host_address(1), None)];
+    let list = NodeList::from_entries(sin_cluster(&sim.snapshot.plan), &entries).unwrap();
+    for cluster in ["sin", "twin"] {
+        sim.handle_event(PublisherEvent::NodesListed(cluster.into(), list.clone()));
+    }
+    pass_checks(&mut sim, 1..=1);
+
+    // The other cluster has not fetched the empty list yet.
+    list_hosts(&mut sim, []);
+    pass_checks(&mut sim, 1..=1);
+    let origins: Vec<_> = sin_cluster(&sim.snapshot.plan).nodes.iter().map(|node| node.origin).collect();
+    assert_eq!(origins, [NodeOrigin::Retained]);
+}

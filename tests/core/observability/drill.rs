@@ -396,8 +396,12 @@ fn all_services_with_stranded_clients_are_listed() {
 #[test]
 fn clients_of_both_families_are_watched() {
     let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, SERVICES), &[]);
-    let watched =
-        select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
+    let watched = select_monitored_queries(
+        &before,
+        &before.plan.inventory.ids().collect(),
+        &["192.0.2.11".parse().unwrap()],
+        Ipv4Addr::LOCALHOST.into(),
+    );
     let clients: Vec<(IpAddr, u8)> = watched.iter().filter_map(|watched| watched.client).collect();
     assert!(
         clients.iter().any(|(address, prefix_len)| address.is_ipv4() && *prefix_len == 24),
@@ -413,8 +417,12 @@ fn clients_of_both_families_are_watched() {
 fn live_drill_does_not_watch_the_dns_name_of_the_killed_cluster() {
     let services = format!("expose = {{ names = \"clusters\", check = \"edge\" }}\n{SERVICES}");
     let (before, _) = snapshots_before_and_after(&small_plan(CLUSTERS, &services), &[]);
-    let watched =
-        select_monitored_queries(&before, &["192.0.2.11".parse().unwrap()], Ipv4Addr::LOCALHOST.into());
+    let watched = select_monitored_queries(
+        &before,
+        &before.plan.inventory.ids().collect(),
+        &["192.0.2.11".parse().unwrap()],
+        Ipv4Addr::LOCALHOST.into(),
+    );
     let is_exposed = |route: &steerdns_core::authority::plan::ServiceRoute| {
         before.plan.services[route.service.0 as usize].is_exposed
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use steerdns_config::diagnostic::Severity;
 use steerdns_core::authority::answer::worker::QueryTime;
 use steerdns_core::authority::content_steering::{
-    Pathway, PathwayMode, PathwayRanking, PathwaySettings, SteeredPlayer, rank_pathways,
+    Pathway, PathwayIds, PathwayMode, PathwayRanking, PathwaySettings, SteeredPlayer, rank_pathways,
 };
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::topology::cluster::ClusterId;
@@ -155,17 +155,21 @@ fn node_server(node_count: usize) -> SimServer {
     sim
 }
 
+fn pathway_ids(sim: &SimServer) -> PathwayIds<'_> {
+    PathwayIds::for_service(&sim.snapshot.plan, None)
+}
+
 /// Returns the node pathways for a player that reports the pathway `current`, or that is starting if
 /// `current` is empty.
 fn rank_nodes(sim: &SimServer, player: usize, current: &str) -> PathwayRanking {
-    let current = Pathway::parse(&sim.snapshot.plan.inventory, current);
+    let current = pathway_ids(sim).parse(current);
     rank_in_mode(sim, PathwayMode::Nodes, player, current, 1_800_000_007 + sim.uptime().as_secs())
 }
 
 /// Returns the IDs of the available pathways from [`rank_nodes`], best first.
 fn node_priority(sim: &SimServer, player: usize, current: &str) -> Vec<String> {
     let available = rank_nodes(sim, player, current).available;
-    available.iter().map(|(pathway, _)| pathway.id(&sim.snapshot.plan.inventory)).collect()
+    available.iter().map(|(pathway, _)| pathway_ids(sim).format(*pathway)).collect()
 }
 
 /// Counts the players that report the pathway `current` and are sent to `first`.
@@ -190,9 +194,9 @@ fn node_pathways_share_the_players_and_leave_room_for_other_clusters() {
     assert_eq!(clusters, ["sin", "sin", "sin", "sin", "fra", "fra", "cdn"]);
     assert_eq!(node_priority(&sim, 0, "")[6], "cdn", "a CDN is one pathway");
     for (pathway, host) in &ranking.available {
-        let id = pathway.id(inventory);
+        let id = pathway_ids(&sim).format(*pathway);
         assert_eq!(*host, Name::parse(&format!("{id}.live.example.com."), None).unwrap());
-        assert_eq!(Pathway::parse(inventory, &id), Some(*pathway));
+        assert_eq!(pathway_ids(&sim).parse(&id), Some(*pathway));
     }
     // `sin-1` has an address in each family, but is listed once.
     let priority = node_priority(&sim, 0, "sin-1.sin");
@@ -220,7 +224,7 @@ fn player_keeps_its_node_until_the_node_fails() {
     assert_eq!(priority[..2], ["sin-3.sin", "sin-1.sin"]);
     assert!(priority.iter().all(|id| id != "sin-2.sin"), "{priority:?}");
     let unavailable = rank_nodes(&sim, player, "sin-2.sin").unavailable;
-    assert_eq!(unavailable[0].0.id(&sim.snapshot.plan.inventory), "sin-2.sin", "players still learn of it");
+    assert_eq!(pathway_ids(&sim).format(unavailable[0].0), "sin-2.sin", "players still learn of it");
 
     fail_nodes(&mut sim, "sin");
     let priority = node_priority(&sim, player, "sin-3.sin");

@@ -104,7 +104,7 @@ pub(crate) fn parse_check(value: &ConfigValue<'_>) -> Option<RawCheck> {
             let min_up = members.min_up;
             composite = Some(members);
             // Member IDs are resolved after all files have been read.
-            CheckKind::Composite(CompositeCheck { min_up, components: Vec::new() })
+            CheckKind::Composite(CompositeCheck { min_up, components: Vec::new(), is_for_hostname: false })
         }
     };
 

@@ -1,7 +1,7 @@
 //! Finds clients to monitor during a failure: those that currently get the failing addresses, and those that
 //! would lose their answer.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::assignment::ClientAssignment;
@@ -14,7 +14,7 @@ use crate::dns::wire::edns::{ClientSubnet, ECS_PREFIX_LEN_MAX};
 use crate::steering::client::AddressSource;
 use crate::steering::compile::PolicyMap;
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::IpFamily;
+use crate::topology::cluster::{ClusterId, IpFamily};
 
 /// Maximum number of services to monitor.
 pub(crate) const SERVICES_MAX: usize = 8;
@@ -37,14 +37,20 @@ pub struct MonitoredQuery<'s> {
 ///
 /// Exposed names are used only if no service has the addresses. Such a name has no other cluster, so it keeps
 /// returning the addresses of a failed one.
+///
+/// The addresses fail only in `clusters`, so services that get them from other clusters are omitted.
 pub fn select_monitored_queries<'s>(
     snapshot: &'s Snapshot,
+    clusters: &BTreeSet<ClusterId>,
     failed: &[IpAddr],
     resolver: IpAddr,
 ) -> Vec<MonitoredQuery<'s>> {
     let is_exposed = |route: &&ServiceRoute| snapshot.plan.service(route.service).is_exposed;
+    let filters: Vec<_> = clusters.iter().map(|id| snapshot.plan.route_filter_for_cluster(*id)).collect();
+    let routes = snapshot.plan.routes.iter().filter(|route| route.role != RouteRole::Backup);
     let (exposed, services) =
-        snapshot.plan.routes.iter().filter(|route| route.role != RouteRole::Backup).partition(is_exposed);
+        routes.filter(|route| filters.iter().any(|may_choose| may_choose(route))).partition(is_exposed);
+
     let queries = select_queries_for_routes(snapshot, services, failed, resolver);
     if queries.is_empty() { select_queries_for_routes(snapshot, exposed, failed, resolver) } else { queries }
 }

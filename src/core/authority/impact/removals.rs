@@ -43,6 +43,9 @@ pub struct RemovalBaseline {
     backup_names: BTreeSet<Arc<str>>,
     /// The clusters that services use, with their IPv4 and IPv6 address counts. Hostnames count as addresses.
     pub clusters: BTreeMap<Arc<str>, [usize; 2]>,
+    /// The site of each of those clusters that is a [part](crate::topology::cluster::Cluster::part_of).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    sites: BTreeMap<Arc<str>, Arc<str>>,
     /// The configured nodes of those clusters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     nodes: BTreeMap<Arc<str>, BaselineNodes>,
@@ -138,6 +141,7 @@ impl RemovalBaseline {
                 }
             };
             baseline.clusters.insert(Arc::clone(&cluster.key), IpFamily::ALL.map(count));
+            baseline.sites.extend(cluster.part_of.clone().map(|site| (Arc::clone(&cluster.key), site)));
             baseline.nodes.insert(Arc::clone(&cluster.key), summarize_nodes(cluster));
             if let Some(discovery) = &cluster.discovery {
                 let networks = discovery.networks.iter().map(ToString::to_string).collect();
@@ -263,11 +267,15 @@ impl RemovalBaseline {
             destructive.push(format!("{} no longer served", format_names_with_verb(&services)));
         }
 
-        let old = self.clusters.len();
-        let removed = old.saturating_sub(next.clusters.len());
+        // Roles may share all of their machines or none, so these bounds report only certain removals.
+        let old_clusters = self.merge_sites_of(next, usize::max);
+        let new_clusters = next.merge_sites_of(self, usize::saturating_add);
+
+        let old = old_clusters.len();
+        let removed = old.saturating_sub(new_clusters.len());
         // Compare counts rather than names, because a cluster may have been renamed.
         if removed > 0 && removed * 2 >= old {
-            let keys: Vec<_> = self.clusters.keys().filter(|key| !next.clusters.contains_key(*key)).collect();
+            let keys: Vec<_> = old_clusters.keys().filter(|key| !new_clusters.contains_key(*key)).collect();
             let verb = if removed == 1 { "is" } else { "are" };
             destructive.push(format!(
                 "{removed} of {old} clusters {verb} no longer used ({})",
@@ -275,9 +283,9 @@ impl RemovalBaseline {
             ));
         }
 
-        for (key, old) in &self.clusters {
+        for (key, old) in &old_clusters {
             destructive
-                .extend(next.clusters.get(key).and_then(|verb| describe_address_removal(key, *old, *verb)));
+                .extend(new_clusters.get(key).and_then(|new| describe_address_removal(key, *old, *new)));
         }
         destructive.extend(self.describe_inventory_removals(next));
 
@@ -289,6 +297,21 @@ impl RemovalBaseline {
             }
         }
         RemovalReport { services, destructive }
+    }
+
+    /// Returns [`RemovalBaseline::clusters`] with one entry for each site that `other` does not split into roles.
+    fn merge_sites_of(
+        &self,
+        other: &RemovalBaseline,
+        merge_counts: fn(usize, usize) -> usize,
+    ) -> BTreeMap<Arc<str>, [usize; 2]> {
+        let mut clusters: BTreeMap<Arc<str>, [usize; 2]> = BTreeMap::new();
+        for (key, counts) in &self.clusters {
+            let site = self.sites.get(key).filter(|site| other.clusters.contains_key(*site));
+            let merged = clusters.entry(Arc::clone(site.unwrap_or(key))).or_default();
+            *merged = [0, 1].map(|family| merge_counts(merged[family], counts[family]));
+        }
+        clusters
     }
 
     /// Returns a message for each cluster that stays in use but would lose discovered nodes, because `next`

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use super::{Plan, RouteAnswer, ServiceRoute};
 use crate::dns::wire::qname::QueryName;
-use crate::health::check::{ServedClients, leaf_checks};
-use crate::topology::cluster::{CheckId, ClusterId};
+use crate::health::check::may_serve_browsers;
+use crate::topology::cluster::ClusterId;
 
 /// How long Chromium and Firefox cache an answer, however little of its TTL remains.
 const BROWSER_CACHE_TIME: Duration = Duration::from_secs(60);
-const RTMP_PORT: u16 = 1935;
 
 impl ServiceRoute {
     /// Returns how long caches can return a node after it has left rotation: the TTL, or twice that if the
@@ -35,23 +34,11 @@ impl Plan {
         let cluster = self.inventory.cluster(id);
         let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
         let routes = routes.filter(|route| {
-            self.pool_kind(route).effective_check(cluster).is_none_or(|check| self.may_serve_browsers(check))
+            self.pool_kind(route)
+                .effective_check(cluster)
+                .is_none_or(|check| may_serve_browsers(&self.checks, check))
         });
         routes.map(|route| route.cache_time() + BROWSER_CACHE_TIME).max().unwrap_or_default()
-    }
-
-    /// Returns `false` only if the check shows which protocols a service uses, and browsers support none.
-    fn may_serve_browsers(&self, check: CheckId) -> bool {
-        let supported = leaf_checks(&self.checks, check).into_iter().filter_map(|id| {
-            let check = self.check(id);
-            match check.kind.properties().clients {
-                ServedClients::HttpClients | ServedClients::MaybeBrowsers => Some(true),
-                ServedClients::NoBrowsers => Some(false),
-                ServedClients::DependsOnPort => Some(check.port != RTMP_PORT),
-                ServedClients::Unknown => None,
-            }
-        });
-        supported.reduce(|a, b| a || b).unwrap_or(true)
     }
 
     /// Returns whether Content Steering can send video players to the cluster, which needs a hostname for it:
@@ -68,7 +55,7 @@ impl Plan {
     }
 
     /// Matches the routes that may choose the cluster, by policy or as their fallback.
-    pub(super) fn route_filter_for_cluster(&self, id: ClusterId) -> impl Fn(&&ServiceRoute) -> bool + use<> {
+    pub(crate) fn route_filter_for_cluster(&self, id: ClusterId) -> impl Fn(&&ServiceRoute) -> bool + use<> {
         let may_choose: Vec<bool> = self.maps.iter().map(|map| map.candidates.contains(&id)).collect();
         move |route| may_choose[usize::from(route.map)] || route.all_down.fallback_cluster() == Some(id)
     }

@@ -66,6 +66,8 @@ pub struct ZoneInput {
     pub secondaries: SecondariesConfig,
     /// How the zone is signed; `None` if it is unsigned.
     pub dnssec: Option<SigningPolicy>,
+    /// The role that the hostname of a site with several roles serves.
+    pub exposed_role: Option<Arc<str>>,
     /// Who may write the zone by UPDATE; `None` if it is not dynamic.
     pub dynamic: Option<DynamicZoneConfig>,
 }

@@ -177,10 +177,14 @@ impl Plan {
             nodes,
             discovery,
             writer: _,
+            role,
+            part_of: _,
         } = cluster;
 
         let mut json = json!({
             "cluster": &**key,
+            "site": cluster.site_key(),
+            "role": role,
             "region": region.as_deref(),
             "place": location.map(|location| [location.lat(), location.lon()]),
             "country": country.map(|country| country.to_string()),

@@ -544,6 +544,7 @@ impl UnmappedPlan {
                 steered: steered.iter().map(SteeredName::owner_ttl_and_types).collect(),
                 secondaries: zone.secondaries,
                 dnssec: zone.dnssec,
+                exposed_role: zone.exposed_role,
                 dynamic: dynamic_config.map(Arc::new),
             });
 

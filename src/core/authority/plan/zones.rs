@@ -36,6 +36,8 @@ pub struct ServedZone {
     pub nameservers: Arc<NameserverSet>,
     /// The TTL of negative answers. With dual-stack services, it is lower than the SOA record specifies.
     pub negative_ttl_secs: u32,
+    /// The role that the hostname of a site with several roles serves.
+    pub exposed_role: Option<Arc<str>>,
     /// Who may transfer the zone, and who gets a NOTIFY.
     pub secondaries: SecondariesConfig,
     /// How the zone is signed; `None` if it is unsigned.

@@ -77,6 +77,7 @@ fn make_spec(target: &str, kind: CheckKind) -> Arc<ProbeSpec> {
         probe_addr: "192.0.2.1:1".parse().unwrap(),
         check: Arc::new(check),
         named_host: None,
+        site: None,
     })
 }
 

@@ -11,7 +11,13 @@ fn make_spec(node: &str, address: &str, kind: CheckKind, interval_secs: u64) -> 
         HealthCheck { interval, timeout: second, fall: 2, rise: 2, ..HealthCheck::new("c", kind, 80) };
     let address = address.parse().unwrap();
     let key = TargetKey { cluster: "sin".into(), node: node.into(), address, check: "c".into() };
-    Arc::new(ProbeSpec { key, probe_addr: (address, 80).into(), check: Arc::new(check), named_host: None })
+    Arc::new(ProbeSpec {
+        key,
+        probe_addr: (address, 80).into(),
+        check: Arc::new(check),
+        named_host: None,
+        site: None,
+    })
 }
 
 fn tcp_spec(node: &str, address: &str) -> Arc<ProbeSpec> {

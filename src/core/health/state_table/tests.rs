@@ -18,6 +18,7 @@ fn make_target(node: &str, address: &str, member: u8, check: &Arc<HealthCheck>) 
         probe_addr: SocketAddr::new(address, 80),
         check: check.clone(),
         named_host: None,
+        site: None,
     });
     ProbeTarget { cluster: ClusterId(0), node: 0, member, check: CheckId(0), is_discovered: false, spec }
 }
@@ -65,8 +66,11 @@ fn composite_check_combines_the_verdicts_of_its_components() {
         table.simulate_verdict(TargetId(id), verdict, now);
     }
     let names = |min_up| {
-        let composite =
-            CheckKind::Composite(CompositeCheck { min_up, components: vec![CheckId(0), CheckId(1)] });
+        let composite = CheckKind::Composite(CompositeCheck {
+            is_for_hostname: false,
+            min_up,
+            components: vec![CheckId(0), CheckId(1)],
+        });
         let checks = [ping.clone(), rtmp.clone(), make_check("both", composite)];
         let verdicts = table.pool_verdicts(&checks, ClusterId(0), CheckId(2), IpFamily::V4);
         verdicts.iter().map(|verdicts| verdicts.verdict.as_str()).collect::<Vec<_>>()

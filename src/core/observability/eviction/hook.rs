@@ -23,7 +23,7 @@ pub struct EvictionHook {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvictionFilter {
     pub causes: Vec<EvictionCause>,
-    /// The keys of the clusters whose nodes are evicted; empty means all.
+    /// The keys of the clusters or sites whose nodes are evicted; empty means all.
     pub clusters: Vec<Arc<str>>,
     /// The services for which a node must be out of rotation; empty means all.
     pub services: Vec<Name>,

@@ -34,6 +34,8 @@ pub(super) const MAX_LISTED_SERVICES: usize = 50;
 #[derive(Clone, Debug, PartialEq)]
 pub struct EvictionRequest {
     pub key: EvictionKey,
+    /// The key under which clusters.toml defines the node's cluster.
+    pub site: Arc<str>,
     pub hook: Arc<EvictionHook>,
     /// The node's addresses, in file order.
     pub addresses: Vec<IpAddr>,
@@ -59,7 +61,7 @@ impl EvictionRequest {
         };
         let lookup = |name: &str| match name {
             "hook" => Some(self.key.hook.to_string()),
-            "cluster" => Some(self.key.cluster.to_string()),
+            "cluster" => Some(self.site.to_string()),
             "node" => Some(self.key.node.to_string()),
             "address" => self.addresses.first().map(ToString::to_string),
             "addresses" => Some(json!(self.addresses).to_string()),

@@ -36,11 +36,10 @@ impl KeepAliveClient {
         base: &str,
     ) -> Result<String, &'static str> {
         self.origin.resolve_uri(reference, base).or_else(|reason| {
-            let hostnames = spec
-                .check
-                .node_zones
-                .iter()
-                .map(|zone| format!("{}.{}.{zone}", spec.key.node, spec.key.cluster));
+            let hostnames = spec.check.node_zones.iter().flat_map(|zone| {
+                [spec.site_key(), &spec.key.cluster]
+                    .map(|cluster| format!("{}.{cluster}.{zone}", spec.key.node))
+            });
             let mut origins = hostnames.filter_map(|hostname| self.origin.with_hostname(hostname));
             let (path, origin) = origins
                 .find_map(|origin| Some((origin.resolve_uri(reference, base).ok()?, origin)))

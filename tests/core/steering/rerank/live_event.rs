@@ -57,7 +57,8 @@ impl Platform {
         let service = Name::parse("s.x.test.", None).unwrap();
         let settings = PathwaySettings { mode: PathwayMode::Clusters, drain_time: Duration::from_secs(300) };
         let now = QueryTime { instant: self.steering.sim.now, unix_secs: 1_800_000_000 };
-        let current_pathway = Some((Pathway::parse(inventory, "jkt").unwrap(), now.unix_secs - 5));
+        let current_pathway =
+            Some((Pathway { cluster: inventory.find_id("jkt").unwrap(), node: None }, now.unix_secs - 5));
 
         let mut count = 0;
         for network in 0..NETWORKS {
@@ -65,7 +66,7 @@ impl Platform {
             let player = SteeredPlayer { address, network: None, current_pathway };
             let ranking =
                 rank_pathways(&self.steering.sim.snapshot, &service, player, settings, now).unwrap();
-            count += u32::from(ranking.available[0].0.id(inventory) == "sin");
+            count += u32::from(&*inventory.cluster(ranking.available[0].0.cluster).key == "sin");
         }
         f64::from(count) / f64::from(NETWORKS)
     }

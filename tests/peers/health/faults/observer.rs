@@ -63,7 +63,13 @@ impl ProberObserver {
         let targets = list.iter().enumerate().map(|(index, (check, addr))| {
             let node = index.to_string().into();
             let key = TargetKey { cluster: "c".into(), node, address: addr.ip(), check: check.key.clone() };
-            let spec = Arc::new(ProbeSpec { key, probe_addr: *addr, check: check.clone(), named_host: None });
+            let spec = Arc::new(ProbeSpec {
+                key,
+                probe_addr: *addr,
+                check: check.clone(),
+                named_host: None,
+                site: None,
+            });
             ProbeListEntry { spec, status: TargetVerdict::unknown(now), is_withdrawn: false }
         });
         let target_list = ProbeList { targets: targets.collect(), ..ProbeList::default() };

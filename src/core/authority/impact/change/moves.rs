@@ -88,6 +88,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
         }
 
         let MapSweep { mut flows, old_list_shares, .. } = sweep;
+        flows.retain(|(from, to), _| !assigner.is_split_or_merge(*from, *to));
         if continuation == Continuation::AddedIpv6BehindCname {
             flows.retain(|(from, _), _| assigner.lacks_ipv6(*from));
         }
@@ -275,6 +276,19 @@ impl<'s> DiffAssigner<'s> {
         let Some(id) = self.resolve_in_plan(1, assignment).cluster() else { return false };
         let cluster = self.sides[1].snapshot.plan.inventory.cluster(id);
         !cluster.is_external() && !cluster.has_family(IpFamily::V6)
+    }
+
+    /// Returns whether clients stay at a site that only one of the plans splits into roles.
+    fn is_split_or_merge(&self, from: KeyedAssignment, to: KeyedAssignment) -> bool {
+        let (ClientAssignment::Healthy(old), ClientAssignment::Healthy(new)) =
+            (self.resolve_in_plan(0, from), self.resolve_in_plan(1, to))
+        else {
+            return false;
+        };
+
+        let old = self.sides[0].snapshot.plan.inventory.cluster(old);
+        let new = self.sides[1].snapshot.plan.inventory.cluster(new);
+        old.site_key() == new.site_key() && old.part_of != new.part_of
     }
 
     fn has_same_location(&self, assignment: KeyedAssignment) -> bool {

@@ -48,7 +48,8 @@ impl MeasurementMonitor {
             let mut stopped = Vec::new();
             for id in snapshot.plan.inventory.ids() {
                 let cluster = &snapshot.plan.inventory.cluster(id).key;
-                let stale = table.stale_clusters.iter().find(|(stale, _)| *stale == id);
+                let site = |id| snapshot.plan.inventory.cluster(id).site_key();
+                let stale = table.stale_clusters.iter().find(|(stale, _)| site(*stale) == site(id));
                 let measured_until = stale.map_or(table.measured_until, |(_, until)| *until);
 
                 let key = (Arc::clone(&table.file), Arc::clone(cluster));

@@ -96,6 +96,7 @@ fn find_pool_uses(plan: &Plan) -> BTreeMap<EvaluationKey, PoolUse> {
             let cluster = plan.inventory.cluster(id);
             if cluster.may_have_family(route.family)
                 && let Some(check) = plan.pool_kind(route).effective_check(cluster)
+                && !plan.check(check).kind.is_for_hostname()
             {
                 let entry = uses.entry((id, check, route.family)).or_insert(pool_use);
                 *entry = pool_use.max(*entry);
