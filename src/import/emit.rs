@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::checks::{OutputCheck, OutputCheckBody, TimingKeys};
-use super::lower::{OutputCluster, OutputConfig, OutputPolicy, OutputRule, OutputService};
+use super::lower::{OutputCluster, OutputConfig, OutputPolicy, OutputRole, OutputRule, OutputService};
 use super::model::ImportedNode;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::dns::wire::name::Name;
@@ -54,6 +54,9 @@ pub(super) fn render_zone_toml(
         if let Some(clusters) = &service.clusters {
             let keys = clusters.iter().map(|index| render_string(&config.clusters[*index].key));
             write_key_value(&mut out, "clusters", &render_list(keys.collect(), "clusters = ".len()));
+        }
+        if let Some(role) = &service.role {
+            write_key_value(&mut out, "role", &render_string(role));
         }
         if let Some(check) = &service.check {
             write_key_value(&mut out, "check", &render_string(check));
@@ -189,8 +192,7 @@ fn render_tls_settings(tls: &CheckTlsConfig) -> String {
 }
 
 fn render_cluster(cluster: &OutputCluster) -> String {
-    let OutputCluster { key, region, location, location_comment: comment, check, min_nodes, nodes, .. } =
-        cluster;
+    let OutputCluster { key, region, location, location_comment: comment, check, nodes, roles, .. } = cluster;
     let mut out = format!("[cluster.{key}]\n");
     if let Some(target) = cluster.target() {
         write_key_value(&mut out, "target", &render_string(target.to_string().trim_end_matches('.')));
@@ -210,9 +212,7 @@ fn render_cluster(cluster: &OutputCluster) -> String {
     if let Some(check) = check {
         write_key_value(&mut out, "check", &render_string(check));
     }
-    if *min_nodes > 1 {
-        write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
-    }
+    out += &render_roles_and_min_nodes(cluster);
     write_key_value(&mut out, "ramp", "\"0s\"");
 
     match &nodes[..] {
@@ -221,23 +221,59 @@ fn render_cluster(cluster: &OutputCluster) -> String {
             .for_each(|override_state| write_key_value(&mut out, "override", &override_state)),
         nodes => {
             writeln!(out, "[cluster.{key}.node]").expect("writing to a String cannot fail");
-            nodes.iter().for_each(|node| out += &render_node(node));
+            nodes.iter().for_each(|node| out += &render_node(node, roles));
         }
     }
     out + "\n"
 }
 
-/// Renders one line of `[cluster.….node]`: an address list, or an inline table if the node has an override or
-/// a weight other than 1.
-fn render_node(node: &ImportedNode) -> String {
+/// Uses the long form of `roles` if they differ in `min_nodes`.
+fn render_roles_and_min_nodes(OutputCluster { roles, min_nodes, .. }: &OutputCluster) -> String {
+    let mut out = String::new();
+    if roles.iter().any(|role| role.min_nodes != roles[0].min_nodes) {
+        for OutputRole { name, min_nodes, .. } in roles {
+            match min_nodes {
+                1 => write_key_value(&mut out, &format!("roles.{name}"), "{}"),
+                _ => write_key_value(&mut out, &format!("roles.{name}.min_nodes"), &min_nodes.to_string()),
+            }
+        }
+        return out;
+    }
+
+    if !roles.is_empty() {
+        let names = roles.iter().map(|role| render_string(&role.name)).collect();
+        write_key_value(&mut out, "roles", &render_list(names, "roles = ".len()));
+    }
+    if *min_nodes > 1 {
+        write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
+    }
+    out
+}
+
+/// Renders one line of `[cluster.….node]`: an address list, or an inline table if the node has an override, a
+/// weight other than 1, or only some of the `cluster_roles`.
+fn render_node(node: &ImportedNode, cluster_roles: &[OutputRole]) -> String {
     let addresses = node.addresses.iter().map(|address: &IpAddr| render_string(&address.to_string()));
     let addresses = format!("[{}]", addresses.collect::<Vec<_>>().join(", "));
-    if node.weight == 1 && node.override_state.is_none() {
-        return format!("{} = {addresses}\n", node.name);
+    let roles =
+        cluster_roles.iter().filter(|role| node.addresses.iter().any(|ip| role.addresses.contains(ip)));
+    let roles: Vec<String> = roles.map(|role| render_string(&role.name)).collect();
+
+    let mut settings = String::new();
+    if roles.len() < cluster_roles.len() {
+        settings += &format!(", roles = [{}]", roles.join(", "));
     }
-    let weight = if node.weight == 1 { String::new() } else { format!(", weight = {}", node.weight) };
-    let override_state = render_override(node).map(|override_state| format!(", override = {override_state}"));
-    format!("{} = {{ addresses = {addresses}{weight}{} }}\n", node.name, override_state.unwrap_or_default())
+    if node.weight != 1 {
+        settings += &format!(", weight = {}", node.weight);
+    }
+    if let Some(override_state) = render_override(node) {
+        settings += &format!(", override = {override_state}");
+    }
+
+    match settings.is_empty() {
+        true => format!("{} = {addresses}\n", node.name),
+        false => format!("{} = {{ addresses = {addresses}{settings} }}\n", node.name),
+    }
 }
 
 fn render_override(node: &ImportedNode) -> Option<String> {

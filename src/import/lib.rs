@@ -13,7 +13,8 @@
 //!
 //! Three passes run on the model before it is lowered. `cname_flattening` replaces host names in answers with
 //! their addresses from the imported zones, `unsupported` drops what steerdns would not load, and
-//! `external_targets` turns names served elsewhere into clusters and traffic shares.
+//! `external_targets` turns names served elsewhere into clusters and traffic shares. After lowering, `roles`
+//! merges the clusters of one site, and `shared_policies` the policies that differ only in their clusters.
 //!
 //! Each setting that cannot be imported gets a diagnostic with its source location and a hint. The `ledger`
 //! reports whatever no importer consumed, and `summary` counts the result. See docs/migration.md.
@@ -44,6 +45,7 @@ mod pdns;
 mod rdata_text;
 mod record_list;
 mod relocated_paths;
+mod roles;
 mod route53;
 mod shared_policies;
 mod simplify;
@@ -190,6 +192,10 @@ pub fn import_config(
     let mut service_sources: Vec<ServiceSource> =
         model.zones.iter().flat_map(|zone| &zone.services).map(ServiceSource::new).collect();
     let mut config = lower::lower_model(model, *port, &mut diagnostics);
+    roles::merge_sites(&mut config);
+    config.make_cluster_keys_unique();
+    diagnostics.extend(config.warn_guessed_locations());
+    diagnostics.extend(config.warn_shared_addresses());
     shared_policies::merge_equivalent_policies(&mut config);
 
     let source_path = files.first().map(PathBuf::as_path).unwrap_or(Path::new(""));

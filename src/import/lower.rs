@@ -50,6 +50,7 @@ pub(super) struct OutputCluster {
     pub(super) check: Option<String>,
     pub(super) min_nodes: usize,
     pub(super) nodes: Vec<ImportedNode>,
+    pub(super) roles: Vec<OutputRole>,
     /// Sites for which `is_same_cluster` holds share one cluster. This is the first with the most reliable location.
     site: ImportedSite,
     /// The first label of the cluster's service, used to distinguish clusters with the same name.
@@ -76,6 +77,30 @@ impl OutputCluster {
     pub(super) fn target(&self) -> Option<&Name> {
         self.site.target()
     }
+
+    /// Returns whether the source states the location, or names the cluster after it.
+    pub(super) fn has_exact_location(&self) -> bool {
+        self.location_basis >= LocationBasis::Name
+    }
+
+    /// Returns the names that the cluster occupies if it has the given `key`: that key, and `KEY-ROLE` for each of
+    /// several roles.
+    pub(super) fn occupied_names(&self, key: &str) -> Vec<String> {
+        let mut names = vec![key.to_owned()];
+        if self.roles.len() > 1 {
+            names.extend(self.roles.iter().map(|role| format!("{key}-{}", role.name)));
+        }
+        names
+    }
+}
+
+/// An entry of a cluster's `roles`.
+pub(super) struct OutputRole {
+    pub(super) name: String,
+    /// At least 1.
+    pub(super) min_nodes: usize,
+    /// The addresses of the nodes that have the role.
+    pub(super) addresses: BTreeSet<IpAddr>,
 }
 
 /// A `[policy.…]` table.
@@ -88,6 +113,12 @@ pub(super) struct OutputPolicy {
     pub(super) ecs: bool,
     /// Whether the rules name regions, because each service that uses the policy has its own clusters.
     pub(super) is_shared: bool,
+}
+
+impl OutputPolicy {
+    pub(super) fn has_same_routing(&self, other: &OutputPolicy) -> bool {
+        self.clusters == other.clusters && self.rules == other.rules && self.ecs == other.ecs
+    }
 }
 
 /// A `[[policy.….rule]]` table.
@@ -109,6 +140,7 @@ pub(super) struct OutputService {
     pub(super) policy: usize,
     /// The service's own clusters, if its policy is shared.
     pub(super) clusters: Option<Vec<usize>>,
+    pub(super) role: Option<String>,
     pub(super) check: Option<String>,
     pub(super) ttl_secs: u32,
     pub(super) detect_within: Option<Duration>,
@@ -121,7 +153,7 @@ pub(super) struct OutputService {
     clusters_by_distance: BTreeSet<usize>,
 }
 
-/// Addresses without a health check get a TCP check on `default_port`.
+/// Addresses without a health check get a TCP check on `default_port`. Cluster keys are not yet unique.
 pub(super) fn lower_model(
     mut model: ImportModel,
     default_port: u16,
@@ -147,9 +179,6 @@ pub(super) fn lower_model(
     }
 
     config.checks = checks.into_list();
-    config.make_cluster_keys_unique();
-    diagnostics.extend(config.warn_guessed_locations());
-    diagnostics.extend(config.warn_shared_addresses());
     config
 }
 
@@ -207,9 +236,7 @@ impl OutputConfig {
             is_shared: false,
             clusters: unique_clusters,
         };
-        let same = self.policies.iter().position(|other| {
-            (&other.clusters, &other.rules, other.ecs) == (&policy.clusters, &policy.rules, policy.ecs)
-        });
+        let same = self.policies.iter().position(|other| other.has_same_routing(&policy));
         let policy = same.unwrap_or_else(|| {
             let key = unique_key(&sanitize_key(&service.policy_name, "steered"), |key| {
                 self.policy_keys.contains(key)
@@ -223,6 +250,7 @@ impl OutputConfig {
             owner: service.owner.clone(),
             policy,
             clusters: None,
+            role: None,
             check,
             ttl_secs: service.ttl_secs,
             detect_within: checks.choose_detect_within(service, diagnostics),
@@ -250,7 +278,6 @@ impl OutputConfig {
         let site = &service.sites[site_index];
         let LocationGuess { location, comment, default_name, basis } =
             guess_site_location(service, site_index);
-        let service_name = service.owner.to_string();
         let new = OutputCluster {
             key: sanitize_key(if site.name.is_empty() { &default_name } else { &site.name }, "site"),
             region: None,
@@ -259,8 +286,9 @@ impl OutputConfig {
             check: check.cloned(),
             min_nodes: site.min_nodes,
             nodes: assign_node_keys(&site.nodes),
+            roles: Vec::new(),
             site: site.clone(),
-            service_label: sanitize_key(service_name.split('.').next().unwrap_or_default(), "apex"),
+            service_label: service_label(&service.owner),
             location_basis: basis,
             is_standby: site.location.is_some()
                 && service.sites[..site_index].iter().any(|earlier| earlier.location == site.location),
@@ -295,25 +323,44 @@ impl OutputConfig {
         same
     }
 
-    /// Appends the label of each cluster's service to a shared name, and a number if needed.
-    fn make_cluster_keys_unique(&mut self) {
+    /// Replaces each cluster index in policies and services with its entry in `new_indexes`.
+    pub(super) fn renumber_clusters(&mut self, new_indexes: &[usize]) {
+        for policy in &mut self.policies {
+            policy.clusters.iter_mut().for_each(|index| *index = new_indexes[*index]);
+            for rule in &mut policy.rules {
+                rule.clusters.iter_mut().flatten().for_each(|index| *index = new_indexes[*index]);
+                rule.share.iter_mut().for_each(|(index, _)| *index = new_indexes[*index]);
+            }
+        }
+
+        for service in self.zones.iter_mut().flat_map(|(_, services)| services) {
+            service.clusters.iter_mut().flatten().for_each(|index| *index = new_indexes[*index]);
+            service.clusters_by_distance =
+                service.clusters_by_distance.iter().map(|index| new_indexes[*index]).collect();
+        }
+    }
+
+    /// Appends the label of each cluster's service to a shared name, and a number if needed. A cluster with several
+    /// roles gets no label, because the names of its parts have one.
+    pub(super) fn make_cluster_keys_unique(&mut self) {
         let wanted: Vec<String> = self.clusters.iter().map(|cluster| cluster.key.clone()).collect();
         let mut taken: BTreeSet<String> = BTreeSet::new();
         for cluster in &mut self.clusters {
             let is_unique = wanted.iter().filter(|other| **other == cluster.key).count() == 1;
-            let is_unique = is_unique || cluster.key == cluster.service_label;
-            let key = if is_unique {
+            let keeps_key = is_unique || cluster.key == cluster.service_label || cluster.roles.len() > 1;
+            let key = if keeps_key {
                 cluster.key.clone()
             } else {
                 format!("{}-{}", cluster.key, cluster.service_label)
             };
-            cluster.key = unique_key(&key, |key| taken.contains(key));
-            taken.insert(cluster.key.clone());
+            cluster.key =
+                unique_key(&key, |key| cluster.occupied_names(key).iter().any(|name| taken.contains(name)));
+            taken.extend(cluster.occupied_names(&cluster.key));
         }
     }
 
     /// Covers the guesses that affect answers, and the unknown locations that `steerdns check` warns about.
-    fn warn_guessed_locations(&self) -> Option<Diagnostic> {
+    pub(super) fn warn_guessed_locations(&self) -> Option<Diagnostic> {
         let warning = self.warn_about_clusters(
             |service, cluster| {
                 let basis = self.clusters[cluster].location_basis;
@@ -330,14 +377,17 @@ impl OutputConfig {
         Some(warning.with_hint("review each `place` in zones/clusters.toml"))
     }
 
-    fn warn_shared_addresses(&self) -> Option<Diagnostic> {
-        let mut first_users: HashMap<IpAddr, usize> = HashMap::new();
+    /// Nodes with the same name and addresses are one machine, and get no warning.
+    pub(super) fn warn_shared_addresses(&self) -> Option<Diagnostic> {
+        let mut first_users: HashMap<IpAddr, (usize, &ImportedNode)> = HashMap::new();
         let mut sharing: BTreeSet<usize> = BTreeSet::new();
         for (index, cluster) in self.clusters.iter().enumerate() {
-            for address in cluster.nodes.iter().flat_map(|node| &node.addresses) {
-                let first = *first_users.entry(*address).or_insert(index);
-                if first != index {
-                    sharing.extend([first, index]);
+            for node in &cluster.nodes {
+                for address in &node.addresses {
+                    let (first, first_node) = *first_users.entry(*address).or_insert((index, node));
+                    if first != index && first_node.addresses != node.addresses {
+                        sharing.extend([first, index]);
+                    }
                 }
             }
         }
@@ -347,8 +397,8 @@ impl OutputConfig {
             |keys| format!("some addresses are in more than one of the clusters {keys}"),
         )?;
         Some(warning.with_hint(
-            "these clusters differ in their other nodes or their settings; merge them in zones/clusters.toml, or \
-             drain such an address in each of them; until they are merged, `steerdns check --strict` fails",
+            "the nodes with such an address differ in their other addresses; `steerdns check --strict` fails until you \
+             give those nodes the same name and addresses in zones/clusters.toml",
         ))
     }
 
@@ -473,6 +523,11 @@ fn assign_node_keys(nodes: &[ImportedNode]) -> Vec<ImportedNode> {
         ImportedNode { name, ..node.clone() }
     });
     nodes.collect()
+}
+
+/// Returns the first label of a service's name as a key.
+pub(super) fn service_label(owner: &Name) -> String {
+    sanitize_key(owner.to_string().split('.').next().unwrap_or_default(), "apex")
 }
 
 /// Converts `text` to a key of lowercase letters, digits and hyphens. Returns `default` if nothing remains.

@@ -13,12 +13,13 @@ const MIN_SHARED_RULES: usize = 2;
 pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
     let regions: Vec<String> =
         config.clusters.iter().map(|cluster| sanitize_key(cluster.site_name(), "")).collect();
-    let keys: BTreeSet<&str> = config.clusters.iter().map(|cluster| cluster.key.as_str()).collect();
+    let keys: BTreeSet<String> =
+        config.clusters.iter().flat_map(|cluster| cluster.occupied_names(&cluster.key)).collect();
     // In a rule, a name that is a cluster key always means that cluster, never a region.
     let has_usable_regions = |policy: &OutputPolicy| {
         let names: BTreeSet<&str> = policy.clusters.iter().map(|index| regions[*index].as_str()).collect();
         let are_distinct = names.len() == policy.clusters.len();
-        are_distinct && names.iter().all(|region| !region.is_empty() && !keys.contains(region))
+        are_distinct && names.iter().all(|region| !region.is_empty() && !keys.contains(*region))
     };
 
     let is_equivalent = |a: &OutputPolicy, b: &OutputPolicy| {
@@ -41,11 +42,15 @@ pub(super) fn merge_equivalent_policies(config: &mut OutputConfig) {
     let has_nodes = |policy: &OutputPolicy| {
         policy.clusters.iter().all(|index| config.clusters[*index].target().is_none())
     };
+    // A shared policy breaks ties in the order of the file, which changes when clusters are merged into a site.
+    let has_no_roles =
+        |policy: &OutputPolicy| policy.clusters.iter().all(|index| config.clusters[*index].roles.is_empty());
     let may_share = |policy: &OutputPolicy| {
         policy.rules.len() >= MIN_SHARED_RULES
             && has_no_shares(policy)
             && has_usable_regions(policy)
             && has_nodes(policy)
+            && has_no_roles(policy)
     };
     let may_share: Vec<bool> = config.policies.iter().map(may_share).collect();
 

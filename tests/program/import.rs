@@ -12,6 +12,7 @@ mod octodns;
 mod octodns_records;
 mod pdns;
 mod relocated_paths;
+mod roles;
 mod route53;
 mod route53_failover;
 mod server_accounting;

@@ -123,5 +123,5 @@ fn only_addresses_of_the_same_host_and_different_families_share_a_node() {
     let imported = import_in_memory(ImportFormat::Pdns, &[("example.com.zone", &zone)]);
     let clusters = generated_file(&imported, "clusters.toml");
     let nodes = [r#"["192.0.2.1"]"#, r#"["192.0.2.2", "2001:db8::2"]"#, r#"["192.0.2.3"]"#];
-    assert_eq!(nodes.map(|node| clusters.matches(node).count()), [1, 2, 2], "{clusters}");
+    assert_eq!(nodes.map(|node| clusters.matches(node).count()), [1, 1, 1], "{clusters}");
 }

@@ -10,7 +10,7 @@ const CHECKS: &str = r#"{ "HealthChecks": [
     { "Id": "other", "HealthCheckConfig": { "Type": "TCP", "Port": 81, "RequestInterval": 10 } }
 ] }"#;
 
-fn import_records(records: &[(&str, &str, Value)]) -> ImportOutput {
+pub(super) fn import_records(records: &[(&str, &str, Value)]) -> ImportOutput {
     import_in_memory(
         ImportFormat::Route53,
         &[("z.json", &record_sets_json(records)), ("checks.json", CHECKS)],
@@ -22,7 +22,7 @@ fn country(code: &str) -> Value {
     json!({ "GeoLocation": { "CountryCode": code }, "SetIdentifier": code, "HealthCheckId": "c" })
 }
 
-fn region(name: &str) -> Value {
+pub(super) fn region(name: &str) -> Value {
     json!({ "Region": name, "SetIdentifier": name, "HealthCheckId": "c" })
 }
 
@@ -88,16 +88,17 @@ fn standby_that_also_serves_a_country_stays_behind_its_primary() {
 }
 
 #[test]
-fn sites_with_another_location_or_health_check_stay_apart_with_a_warning() {
+fn sites_with_another_location_or_health_check_stay_apart_as_one_machine() {
     let mut other_check = country("*");
     other_check["HealthCheckId"] = json!("other");
     for [first, second] in [[region("eu-central-1"), region("us-east-1")], [country("DE"), other_check]] {
         let imported = import_records(&[("play", "192.0.2.1", first), ("play", "192.0.2.1", second)]);
-        assert_eq!(imported.summary.exact_services, 0);
-
         let (sim, diagnostics) = serve_imported(Ok(imported));
-        assert_eq!(sim.snapshot.plan.inventory.clusters.len(), 2);
-        assert_contains_all(&diagnostics, &["some addresses are in more than one of the clusters"]);
+        let [ours, theirs] = &sim.snapshot.plan.inventory.clusters[..] else {
+            panic!("expected two clusters")
+        };
+        assert_eq!(ours.nodes[0].key, theirs.nodes[0].key);
+        assert!(!diagnostics.contains("more than one of the clusters"), "{diagnostics}");
     }
 }
 
