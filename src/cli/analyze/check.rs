@@ -17,6 +17,8 @@ use steerdns_core::base::text::format_count;
 use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::condition::measurements::stale_table_conditions;
+use steerdns_core::topology::cluster::NodeOrigin;
+use steerdns_core::topology::machines::{count_machines, count_sites};
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::lint_builtin_geoip::lint_builtin_table;
 use steerdns_io::load::lint_conntrack::lint_conntrack_limit;
@@ -205,8 +207,9 @@ fn check_rtt_table_age(loaded: &LoadedConfig) -> Vec<Diagnostic> {
 fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
     let plan = &loaded.plan;
     // Clusters that write to dynamic zones have only placeholder nodes here, and so do inventories.
-    let static_clusters = plan.inventory.clusters.iter().filter(|cluster| cluster.writer.is_none());
-    let nodes: usize = static_clusters.map(|cluster| cluster.configured_nodes().count()).sum();
+    let nodes = plan.inventory.nodes();
+    let nodes =
+        nodes.filter(|(cluster, node)| cluster.writer.is_none() && node.origin == NodeOrigin::Configured);
     let targets = plan.targets.iter().filter(|target| {
         let cluster = plan.inventory.cluster(target.cluster);
         cluster.writer.is_none() && usize::from(target.node) < cluster.configured_nodes().count()
@@ -215,8 +218,8 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
         format_count(plan.served_zones.len(), "zone"),
         format_count(plan.name_count(), "name"),
         format_count(plan.services.len(), "service"),
-        format_count(plan.inventory.clusters.len(), "cluster"),
-        format_count(nodes, "node"),
+        format_count(count_sites(plan.inventory.clusters.iter()), "cluster"),
+        format_count(count_machines(nodes), "node"),
         format_count(targets.count(), "probe target"),
     ];
 

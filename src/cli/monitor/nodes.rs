@@ -1,9 +1,8 @@
 //! `steerdns nodes`: lists nodes and their health.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::OutputFormat;
@@ -72,15 +71,28 @@ fn format_node_table(rows: Vec<Vec<String>>) -> String {
 
 /// `targets` has one entry for each check of each node address.
 fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
-    let key = |target: &'_ TargetStatus| (Arc::clone(&target.cluster), Arc::clone(&target.node));
-    let all: BTreeSet<_> = targets.iter().map(key).collect();
-    let unhealthy_targets = || targets.iter().filter(|target| has_problem(target));
-    let unhealthy: BTreeSet<_> = unhealthy_targets().map(key).collect();
+    let mut addresses: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
+    for target in targets {
+        addresses.entry((&*target.cluster, &*target.node)).or_default().insert(&target.address);
+    }
+
+    // A machine has the same name and addresses in each of its clusters.
+    let mut all = BTreeSet::new();
+    let mut unhealthy = BTreeSet::new();
+    for target in targets {
+        let machine = (&target.node, &addresses[&(&*target.cluster, &*target.node)]);
+        all.insert(machine);
+        if has_problem(target) {
+            unhealthy.insert(machine);
+        }
+    }
+
     let healthy = format_count(all.len() - unhealthy.len(), "healthy node");
     if unhealthy.is_empty() {
         return format!("{healthy}, no problems; run `steerdns nodes --all` to list all nodes\n");
     }
-    let rows = rows_by_node(unhealthy_targets().map(|target| (&target.cluster, target)));
+    let unhealthy_targets = targets.iter().filter(|target| has_problem(target));
+    let rows = rows_by_node(unhealthy_targets.map(|target| (&target.cluster, target)));
     format!(
         "{}\n{healthy} not shown; run `steerdns nodes --all` to list all nodes\n",
         format_node_table(rows)

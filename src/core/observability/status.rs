@@ -235,6 +235,9 @@ pub struct OverrideStatus {
     pub current_targets: Vec<String>,
     /// The nodes that the target matches, as `cluster/node`.
     pub nodes: Vec<String>,
+    /// The number of machines, if some of `nodes` are the same machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machines: Option<usize>,
     /// Which of `nodes` have their own override in the configuration.
     pub in_files: Vec<String>,
     #[serde(rename = "kept", default = "assume_persisted")]

@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod discovery;
 pub mod geo;
+pub mod machines;
 pub mod member_set;
 pub mod membership;
 pub mod node_list;

@@ -9,6 +9,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::time::humanize_rfc3339;
 use steerdns_core::health::overrides::{ClearScope, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::status::{DrainInputs, DrainProgress, OverrideStatus};
+use steerdns_core::topology::machines::count_machines;
 use steerdns_io::clock::{read_clocks, unix_now};
 
 /// How often the progress is updated between requests.
@@ -59,7 +60,8 @@ impl ServerHandle {
         let mut overrides = snapshot.overrides.iter().chain(&snapshot.scheduled);
         let index = overrides.position(|other| other.identity() == runtime.identity())?;
         let progress = self.update_drain_progress(&snapshot).swap_remove(index)?;
-        let node_count = runtime.count_matching_nodes(&snapshot.plan.inventory);
+        let nodes = snapshot.plan.inventory.nodes();
+        let node_count = count_machines(nodes.filter(|(cluster, node)| runtime.matches_node(cluster, node)));
         (progress.cache_time_s > 0).then(|| format_cache_time(runtime, node_count, &progress))
     }
 

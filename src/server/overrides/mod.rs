@@ -32,6 +32,7 @@ use steerdns_core::health::overrides::{
 use steerdns_core::observability::path_text::describe_troubled_path;
 use steerdns_core::steering::rules::PathTrouble;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, OverrideKind};
+use steerdns_core::topology::machines::count_machines;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::OverrideRequest;
 use steerdns_io::state::{self, OVERRIDES_FILE};
@@ -207,7 +208,7 @@ pub(crate) fn prepare_change(
         OverrideChange::Set(entry) => {
             let target = resolve_selector(&entry.target, inventory)
                 .map_err(|error| AdminError::not_found(error.to_string()))?;
-            let count = target.count_matching_nodes(inventory);
+            let count = count_selected_machines(&target, inventory);
             let overrides = publisher.overrides();
             // The spelling identifies an override in a fleet.
             let existing = overrides.active_overrides().chain(overrides.scheduled_overrides());
@@ -258,6 +259,10 @@ pub(crate) fn prepare_change(
             Ok((change.clone(), OverrideEffect { summary, ..OverrideEffect::from_fleet_change(change) }))
         }
     }
+}
+
+fn count_selected_machines(target: &NodeSelector, inventory: &Inventory) -> usize {
+    count_machines(inventory.nodes().filter(|(cluster, node)| target.matches_node(cluster, node)))
 }
 
 /// Returns the snapshots and warnings for `entry`. The caller fills in the summary and the predecessor.

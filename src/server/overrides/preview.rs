@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{
-    MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, describe_new_last_resorts, describe_unserved_clients,
-    prepare_change,
+    MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, count_selected_machines, describe_new_last_resorts,
+    describe_unserved_clients, prepare_change,
 };
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
@@ -16,6 +16,7 @@ use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::{NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::observability::shares::{ClusterShare, ClusterShareBasis, ClusterShares};
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
+use steerdns_core::topology::machines::count_machines;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview, PreviewedMove};
 
@@ -58,7 +59,7 @@ impl SimulatedOverride {
             notes.extend(describe_remaining_overrides(change.target(), after));
         }
         OverridePreview {
-            node_count: change.target().count_matching_nodes(inventory),
+            node_count: count_selected_machines(change.target(), inventory),
             is_fleet_wide,
             moves,
             share_basis,
@@ -125,11 +126,16 @@ fn describe_existing_overrides(publisher: &Publisher, change: &OverrideChange) -
 /// Says how many nodes of `target` another override still covers `after` it is cleared, or returns `None` if
 /// there are none.
 fn describe_remaining_overrides(target: &NodeSelector, after: &Snapshot) -> Option<String> {
-    let mut count = 0;
+    let mut covered = Vec::new();
     for (cluster, pools) in after.plan.inventory.clusters.iter().zip(&after.pools) {
-        let nodes = cluster.nodes.iter().zip(&pools.overrides);
-        count += nodes.filter(|(node, entry)| entry.is_some() && target.matches_node(cluster, node)).count();
+        for (node, entry) in cluster.nodes.iter().zip(&pools.overrides) {
+            if entry.is_some() && target.matches_node(cluster, node) {
+                covered.push((cluster, node));
+            }
+        }
     }
+
+    let count = count_machines(covered.into_iter());
     (count > 0).then(|| format!("Another override still applies to {}.", format_count(count, "node")))
 }
 

@@ -31,6 +31,7 @@ use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node};
+use steerdns_core::topology::machines::count_machines;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::OVERRIDES_FILE;
 
@@ -132,6 +133,7 @@ impl ServerStats {
                 balance.and_then(|balance| balance.reranking.shed_shares.get(&cluster.key).copied());
             statuses.push(status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
+                site: Arc::clone(cluster.site_key()),
                 region: cluster.region.clone(),
                 place: cluster.location.map(|location| [location.lat(), location.lon()]),
                 target: cluster.target.as_ref().map(ToString::to_string),
@@ -427,6 +429,10 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         };
         plan.inventory.clusters.iter().flat_map(cluster_nodes).collect()
     };
+    let all_nodes = nodes(|_| true);
+    let machines = count_machines(
+        plan.inventory.nodes().filter(|(cluster, node)| live_override.matches_node(cluster, node)),
+    );
 
     status::OverrideStatus {
         target: live_override.target.to_string(),
@@ -442,7 +448,8 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         ends_in_s: live_override.until.map(|until| seconds_until(until, now)),
         fleet: live_override.stamp.is_some(),
         current_targets: live_override.coverage.names.iter().flatten().map(ToString::to_string).collect(),
-        nodes: nodes(|_| true),
+        machines: (machines < all_nodes.len()).then_some(machines),
+        nodes: all_nodes,
         // A cluster-wide override does not count.
         in_files: nodes(|node| node.static_override.is_some()),
         is_persisted: true,

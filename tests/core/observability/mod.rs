@@ -11,3 +11,4 @@ mod path_incidents;
 mod prediction;
 mod report_figures;
 mod series;
+mod sites;

@@ -19,7 +19,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["topology::geo"],
             &["topology::discovery", "topology::member_set"],
             &["topology::cluster"],
-            &["topology::node_list", "topology::succession"],
+            &["topology::machines", "topology::node_list", "topology::succession"],
             &["topology::membership"],
             &["health"],
             &["steering"],

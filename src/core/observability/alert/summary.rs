@@ -21,6 +21,7 @@ use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::time::format_rfc3339;
 use crate::health::verdict::Verdict;
 use crate::topology::cluster::{IpFamily, OverrideKind};
+use crate::topology::machines::count_machines;
 
 /// One current problem. Conditions that differ only in address, family or check are merged into one problem.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -358,22 +359,34 @@ impl SummaryContext<'_> {
     }
 
     fn format_all_healthy(&self) -> String {
-        let nodes = || self.node_states.iter().filter(|nodes| nodes.is_used).flat_map(|nodes| &nodes.states);
         let out =
-            nodes().filter(|state| matches!(state, DisplayState::Drained | DisplayState::TakenOut)).count();
+            self.count_used_machines(|state| matches!(state, DisplayState::Drained | DisplayState::TakenOut));
         let out = if out > 0 { format!(", {out} drained or forced down") } else { String::new() };
-        let starting = nodes().filter(|state| **state == DisplayState::Starting).count();
+        let starting = self.count_used_machines(|state| state == DisplayState::Starting);
         let out = if starting > 0 { format!("{out}, {starting} starting") } else { out };
-        let partial = nodes().filter(|state| **state == DisplayState::PartlyDown).count();
+        let partial = self.count_used_machines(|state| state == DisplayState::PartlyDown);
         let out = if partial > 0 { format!("{out}, {partial} partially down") } else { out };
 
-        match nodes().count() {
+        match self.count_used_machines(|_| true) {
             // The operator may intend to serve only zone files, or may have removed the nodes by mistake.
             // `0 nodes` would not show which.
             0 => "No problems, but no service uses any nodes; only zone file records are served".into(),
             1 => format!("No problems: 1 node, 0 down{out}"),
             count => format!("No problems: {count} nodes, 0 down{out}"),
         }
+    }
+
+    /// Counts the machines that have an accepted state in any cluster that a service uses.
+    fn count_used_machines(&self, is_accepted: fn(DisplayState) -> bool) -> usize {
+        let mut accepted = Vec::new();
+        for (cluster, nodes) in self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states) {
+            for (node, state) in cluster.nodes.iter().zip(&nodes.states) {
+                if nodes.is_used && is_accepted(*state) {
+                    accepted.push((cluster, node));
+                }
+            }
+        }
+        count_machines(accepted.into_iter())
     }
 
     /// Returns `None` if the cluster is down only for one address family or some services.

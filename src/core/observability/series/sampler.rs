@@ -16,6 +16,8 @@ use crate::observability::alert::display_state::{DisplayState, collect_node_stat
 use crate::observability::shares::ClusterShares;
 use crate::observability::shares::tracker::{ClusterAnswers, ShareTracker};
 use crate::steering::choose::ChoiceReason;
+use crate::topology::cluster::Inventory;
+use crate::topology::machines::MachineId;
 
 /// The values of the server's counters at one moment. All count from the start of the server.
 #[derive(Clone, Debug, Default)]
@@ -77,6 +79,8 @@ pub struct SeriesSampler {
     names: Arc<[Arc<str>]>,
     /// The health of each of `names`, or `None` before the first health check results.
     health: Option<Vec<SampledClusterHealth>>,
+    /// The machines of all clusters. `None` while `health` is.
+    machines: Option<HealthyNodeCount>,
     shares: ShareTracker,
 }
 
@@ -88,6 +92,7 @@ impl SeriesSampler {
             snapshot: Weak::new(),
             names: Arc::default(),
             health: None,
+            machines: None,
             shares: ShareTracker::default(),
         }
     }
@@ -126,11 +131,18 @@ impl SeriesSampler {
         if !names.clone().eq(self.names.iter()) {
             self.names = names.cloned().collect();
         }
+
         // Otherwise every restart would look like an outage of all nodes.
-        self.health = (!snapshot.is_warming_up).then(|| {
-            let clusters = collect_node_states(snapshot).into_iter().zip(&snapshot.pools);
-            clusters.map(|(nodes, pools)| summarize_health(nodes.states, pools)).collect()
-        });
+        if snapshot.is_warming_up {
+            self.health = None;
+            self.machines = None;
+            return;
+        }
+
+        let clusters = collect_node_states(snapshot).into_iter().zip(&snapshot.pools);
+        let states: Vec<_> = clusters.map(|(nodes, pools)| smooth_states(nodes.states, pools)).collect();
+        self.health = Some(states.iter().map(|nodes| summarize_health(nodes)).collect());
+        self.machines = Some(count_healthy_machines(&snapshot.plan.inventory, &states));
     }
 
     fn build_sample(&self, increase: &CounterReading, elapsed: Duration) -> SeriesSample {
@@ -146,10 +158,7 @@ impl SeriesSampler {
         SeriesSample {
             measured_ms: u32::try_from(elapsed.as_millis()).unwrap_or(u32::MAX),
             responses: increase.responses,
-            nodes: self.health.as_ref().map(|health| HealthyNodeCount {
-                healthy: health.iter().map(|cluster| u32::from(cluster.healthy)).sum(),
-                total: health.iter().map(|cluster| u32::from(cluster.total)).sum(),
-            }),
+            nodes: self.machines,
             names: Arc::clone(&self.names),
             clusters: clusters.collect(),
         }
@@ -158,7 +167,7 @@ impl SeriesSampler {
 
 /// A suspect node counts as up, or one lost probe would mark half an hour of the week's graph. So does one whose outage
 /// is over.
-fn summarize_health(mut nodes: Vec<DisplayState>, pools: &ClusterPools) -> SampledClusterHealth {
+fn smooth_states(mut nodes: Vec<DisplayState>, pools: &ClusterPools) -> Vec<DisplayState> {
     let mut has_recovered = HashMap::new();
     for state in pools.targets.iter().filter(|state| state.effective_verdict == Verdict::Down) {
         *has_recovered.entry(usize::from(state.target.node)).or_insert(true) &= state.has_recovered;
@@ -169,10 +178,31 @@ fn summarize_health(mut nodes: Vec<DisplayState>, pools: &ClusterPools) -> Sampl
             *state = DisplayState::Up;
         }
     }
+    nodes
+}
 
-    let healthy =
-        nodes.iter().filter(|state| matches!(state, DisplayState::Up | DisplayState::HeldUp)).count();
+fn is_healthy(state: DisplayState) -> bool {
+    matches!(state, DisplayState::Up | DisplayState::HeldUp)
+}
+
+/// `states` has the nodes of each cluster. A machine is healthy if it is so in all of its roles that a service uses.
+fn count_healthy_machines(inventory: &Inventory, states: &[Vec<DisplayState>]) -> HealthyNodeCount {
+    let mut machines: HashMap<MachineId, bool> = HashMap::new();
+    for ((cluster, node), state) in inventory.nodes().zip(states.iter().flatten()) {
+        if *state != DisplayState::Unused {
+            *machines.entry(MachineId::new(cluster, node)).or_insert(true) &= is_healthy(*state);
+        }
+    }
+
+    HealthyNodeCount {
+        healthy: machines.values().map(|is_up| u32::from(*is_up)).sum(),
+        total: u32::try_from(machines.len()).unwrap_or(u32::MAX),
+    }
+}
+
+fn summarize_health(nodes: &[DisplayState]) -> SampledClusterHealth {
+    let healthy = nodes.iter().filter(|state| is_healthy(**state)).count();
     let total = nodes.iter().filter(|state| **state != DisplayState::Unused).count();
     let [healthy, total] = [healthy, total].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
-    SampledClusterHealth { state: DisplayState::from_node_states(&nodes), healthy, total }
+    SampledClusterHealth { state: DisplayState::from_node_states(nodes), healthy, total }
 }

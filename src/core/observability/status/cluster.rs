@@ -26,6 +26,8 @@ const SERVING_STATES: [DisplayState; 4] =
 #[serde(default)]
 pub struct ClusterStatus {
     pub cluster: Arc<str>,
+    /// The key of the cluster's [site](crate::topology::cluster::Cluster::part_of). Earlier releases omit it.
+    pub site: Arc<str>,
     pub region: Option<Arc<str>>,
     /// Latitude and longitude.
     pub place: Option<[f64; 2]>,
@@ -202,6 +204,15 @@ pub struct NodeStateCounts {
 }
 
 impl ClusterStatus {
+    pub fn site_key(&self) -> &str {
+        if self.site.is_empty() { &self.cluster } else { &self.site }
+    }
+
+    /// Returns whether `name` is the key of the cluster or of its site.
+    pub fn has_name(&self, name: &str) -> bool {
+        *self.cluster == *name || self.site_key() == name
+    }
+
     /// Returns a phrase such as "sheds 40% of its clients" if load balancing sends some of them elsewhere.
     pub fn shedding_notice(&self) -> Option<String> {
         let load = self.load.as_ref().filter(|load| load.shed_share > 0.0)?;
@@ -265,12 +276,23 @@ impl ClusterStatus {
         self.load.as_ref().is_some_and(|load| load.reports_missing)
     }
 
-    pub fn count_nodes(&self) -> NodeStateCounts {
-        let nodes = &self.nodes;
+    /// Returns whether even the healthy nodes get no clients.
+    fn is_bypassed(&self) -> bool {
         // A standby that had no clients when it failed has no failover.
         let is_idle = self.share.is_some_and(|share| share.fraction == 0.0);
         let is_held_back = self.held_back_s.is_some() && !self.partly_held_back;
-        let is_bypassed = self.failover.is_some() || is_held_back && is_idle;
+        self.failover.is_some() || is_held_back && is_idle
+    }
+
+    /// See [`NodeStateCounts::in_rotation`].
+    pub fn nodes_in_rotation(&self) -> impl Iterator<Item = &NodeStatus> {
+        let is_bypassed = self.is_bypassed();
+        self.nodes.iter().filter(move |node| !is_bypassed && SERVING_STATES.contains(&node.state))
+    }
+
+    pub fn count_nodes(&self) -> NodeStateCounts {
+        let nodes = &self.nodes;
+        let is_bypassed = self.is_bypassed();
 
         let mut others: Vec<(DisplayState, usize)> = Vec::new();
         for node in nodes.iter().filter(|node| is_bypassed || node.state != DisplayState::Up) {
@@ -282,8 +304,7 @@ impl ClusterStatus {
         let other_states: Vec<String> =
             others.iter().map(|(state, count)| format!("{count} {}", state.display_name())).collect();
 
-        let in_rotation =
-            nodes.iter().filter(|node| !is_bypassed && SERVING_STATES.contains(&node.state)).count();
+        let in_rotation = self.nodes_in_rotation().count();
         NodeStateCounts { in_rotation, total: nodes.len(), other_states: other_states.join(", ") }
     }
 

@@ -19,6 +19,7 @@ use crate::health::overrides::RuntimeOverride;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
+use crate::topology::machines::MachineId;
 
 /// The longest time that a client count takes from its probe into a snapshot.
 const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
@@ -93,7 +94,8 @@ struct DrainedNodes {
     steering: Option<(Instant, Duration)>,
     in_rotation: Vec<String>,
     unpaired: Vec<String>,
-    clients: Option<u64>,
+    /// Has only the machines for which a check has read a count.
+    clients: HashMap<MachineId, u32>,
     uncounted: Vec<String>,
     /// The maximum age of the counts in `clients`.
     max_count_age: Duration,
@@ -194,7 +196,8 @@ fn build_progress(
         (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
 
     // Clients can connect until caches expire, so only a count that was read after that proves anything.
-    let is_idle = drained.clients.unwrap_or(0) == 0 && drained.uncounted.is_empty() && !history.was_served;
+    let clients = drained.clients.values().map(|count| u64::from(*count)).reduce(|sum, count| sum + count);
+    let is_idle = clients.unwrap_or(0) == 0 && drained.uncounted.is_empty() && !history.was_served;
     let is_idle_after = |expiry: Instant| is_idle && now >= expiry + drained.max_count_age;
     let browser_expiry = (!browser_cache_time.is_zero()).then(|| removed_at + browser_cache_time);
     let safe_except_for_browsers = is_idle_after(expiry);
@@ -207,7 +210,7 @@ fn build_progress(
         in_rotation: drained.in_rotation,
         unpaired: drained.unpaired,
         pending_servers,
-        clients: drained.clients,
+        clients,
         uncounted: drained.uncounted,
         browser_caches_expire_in_s: browser_expiry
             .map_or(0, |end| ceil_secs(end.saturating_duration_since(now))),
@@ -233,7 +236,7 @@ impl DrainedNodes {
         for &index in nodes {
             let node = &cluster.nodes[index];
             self.addresses.extend(node.addresses.iter().map(|address| address.ip));
-            self.add_clients(pools, index, &format!("{}/{}", cluster.key, node.key), now);
+            self.add_clients(cluster, pools, index, now);
         }
 
         let cache_times = plan.cache_times_for_cluster(id);
@@ -304,8 +307,9 @@ impl DrainedNodes {
         }
     }
 
-    /// All addresses and checks of a node may count the same clients, so the highest count applies.
-    fn add_clients(&mut self, pools: &ClusterPools, index: usize, name: &str, now: Instant) {
+    /// All addresses, checks and roles of a machine may count the same clients, so the highest count applies.
+    fn add_clients(&mut self, cluster: &Cluster, pools: &ClusterPools, index: usize, now: Instant) {
+        let node = &cluster.nodes[index];
         let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
         for state in &pools.targets {
             let check = &state.target.spec.check;
@@ -331,10 +335,11 @@ impl DrainedNodes {
             }
         }
         if let Some(node_clients) = node_clients {
-            self.clients = Some(self.clients.unwrap_or(0) + u64::from(node_clients));
+            let highest = self.clients.entry(MachineId::new(cluster, node)).or_default();
+            *highest = node_clients.max(*highest);
         }
         if is_uncounted {
-            self.uncounted.push(name.to_owned());
+            self.uncounted.push(format!("{}/{}", cluster.key, node.key));
         }
     }
 }

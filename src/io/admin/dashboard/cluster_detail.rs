@@ -14,9 +14,12 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of clusters that are named as sources of a cluster's additional traffic.
 const MAX_NAMED_SOURCES: usize = 10;
 
-/// Renders an error if there is no cluster `name`, which happens when a reload removes it.
+/// Renders links to the parts if `name` is a site with several roles, and an error if there is no cluster `name`, which
+/// happens when a reload removes it.
 pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
     let summary = &data.status.account;
+    let parts: Vec<&ClusterStatus> =
+        data.status.clusters.iter().filter(|cluster| cluster.site_key() == name).collect();
     html! {
         nav.trail #trail aria-label="Breadcrumb" {
             a href=(data.params.cluster_url("")) { "← Overview" }
@@ -37,6 +40,16 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
             div.pair #activity {
                 section #events { (events::render_events(data, Some(cluster))) }
                 section #overrides { (overrides::render_overrides(data, Some(cluster))) }
+            }
+        } @else if !parts.is_empty() {
+            section #wrong {
+                h2 { "Cluster " (name) }
+                p { "This cluster has a page for each role:" }
+                ul {
+                    @for part in &parts {
+                        li { a href=(data.params.cluster_url(&part.cluster)) { (part.cluster) } " " (HealthBadge::from_cluster(part).to_markup()) }
+                    }
+                }
             }
         } @else {
             section #wrong {

@@ -1,13 +1,12 @@
 //! Renders the totals at the top of the dashboard: clusters, nodes, queries, overrides and nameservers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use maud::{Html, html};
 
 use super::DashboardData;
 use super::format::{format_duration, format_number};
 use super::health::{HealthBadge, HealthCategory};
-use steerdns_core::observability::status::ClusterStatus;
 
 /// Renders a row of tiles with the server's totals. The numbers of clusters in each state link to the
 /// filtered list.
@@ -27,20 +26,30 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
         }
     };
 
-    let counts: Vec<_> = status.clusters.iter().map(ClusterStatus::count_nodes).collect();
-    let in_rotation = counts.iter().filter(|count| count.in_rotation > 0).count();
-    let nodes_in_rotation = counts.iter().map(|count| count.in_rotation).sum();
-    let nodes = counts.iter().map(|count| count.total).sum();
+    // The roles of a site share its name, and the names of its machines.
+    let mut sites = HashSet::new();
+    let mut sites_in_rotation = HashSet::new();
+    let mut nodes = HashSet::new();
+    let mut nodes_in_rotation = HashSet::new();
+    for cluster in &status.clusters {
+        let site = cluster.site_key();
+        sites.insert(site);
+        nodes.extend(cluster.nodes.iter().map(|node| (site, &node.node)));
+        for node in cluster.nodes_in_rotation() {
+            sites_in_rotation.insert(site);
+            nodes_in_rotation.insert((site, &node.node));
+        }
+    }
     let window = status.recent_queries;
 
     html! {
         dl.totals #totals {
             div {
                 dt { "Clusters in rotation" }
-                (render_ratio(in_rotation, status.clusters.len()))
+                (render_ratio(sites_in_rotation.len(), sites.len()))
                 dd.small { (state_links) }
             }
-            div { dt { "Nodes in rotation" } (render_ratio(nodes_in_rotation, nodes)) }
+            div { dt { "Nodes in rotation" } (render_ratio(nodes_in_rotation.len(), nodes.len())) }
             div {
                 dt { "Steered queries" }
                 @let rate = window.queries as f64 / window.seconds.max(1) as f64;

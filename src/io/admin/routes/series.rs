@@ -15,7 +15,7 @@ use crate::admin::backend::SharedBackend;
 use crate::admin::error::AdminError;
 use crate::admin::problem::ApiError;
 use steerdns_core::observability::series::store::SeriesRange;
-use steerdns_core::observability::series::view::SeriesRequest;
+use steerdns_core::observability::series::view::{SeriesRequest, SeriesView};
 
 /// How many responses are built concurrently. Each takes several megabytes if there are hundreds of clusters.
 const MAX_CONCURRENT_RESPONSES: usize = 2;
@@ -38,7 +38,25 @@ async fn get_series(
         })?,
     };
     let request = SeriesRequest { range, cluster: query_param(query.as_deref(), "cluster") };
-    run_with_permit(&permits, move || Ok(serde_json::to_vec(&backend.series(&request)?).unwrap_or_default()))
-        .await
-        .map(json_response)
+    run_with_permit(&permits, move || {
+        Ok(serde_json::to_vec(&find_series(&backend, &request)?).unwrap_or_default())
+    })
+    .await
+    .map(json_response)
+}
+
+/// The name of a site selects all of its parts.
+fn find_series(backend: &SharedBackend, request: &SeriesRequest) -> Result<SeriesView, AdminError> {
+    let Some(name) = request.cluster.as_deref() else { return backend.series(request) };
+    let mut parts = backend.status().clusters;
+    parts.retain(|cluster| cluster.site_key() == name && *cluster.cluster != *name);
+    if parts.is_empty() {
+        return backend.series(request);
+    }
+
+    let mut view = backend.series(&SeriesRequest { range: request.range, cluster: None })?;
+    // The site has data under its own name from before it was split.
+    view.clusters
+        .retain(|series| *series.cluster == *name || parts.iter().any(|part| part.cluster == series.cluster));
+    Ok(view)
 }

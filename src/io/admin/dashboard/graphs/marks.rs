@@ -55,8 +55,10 @@ pub(in crate::admin::dashboard) fn is_override_of(
         let mut owners = cluster.targets.iter().filter(|target| *target.address == *address);
         return owners.any(|target| node.is_none_or(|node| *target.node == *node));
     }
-    let matches =
-        |node: Option<&str>| selector.matches_names(&cluster.cluster, cluster.region.as_deref(), node);
+    let matches = |node: Option<&str>| {
+        let names = [&*cluster.cluster, cluster.site_key()];
+        names.into_iter().any(|name| selector.matches_names(name, cluster.region.as_deref(), node))
+    };
     matches(node)
         && (node.is_some()
             || selector.selects_entire_clusters()

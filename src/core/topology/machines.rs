@@ -1,0 +1,37 @@
+//! Counts machines and [sites](Cluster::part_of) as operators do: once, however many roles they have.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::topology::cluster::{Cluster, Node, NodeOrigin};
+
+/// Equal for the nodes that are [the same machine](Node::is_same_machine).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct MachineId {
+    name: Arc<str>,
+    /// In ascending order.
+    addresses: Vec<IpAddr>,
+    /// Set if the node may have a stand-in name and address, which do not identify it outside its site.
+    site: Option<Arc<str>>,
+}
+
+impl MachineId {
+    pub(crate) fn new(cluster: &Cluster, node: &Node) -> MachineId {
+        let mut addresses: Vec<IpAddr> = node.addresses.iter().map(|address| address.ip).collect();
+        addresses.sort_unstable();
+
+        let may_be_stand_in =
+            node.origin == NodeOrigin::Placeholder || cluster.is_external() || cluster.writer.is_some();
+        let site = may_be_stand_in.then(|| Arc::clone(cluster.site_key()));
+        MachineId { name: Arc::clone(&node.key), addresses, site }
+    }
+}
+
+pub fn count_machines<'i>(nodes: impl Iterator<Item = (&'i Cluster, &'i Node)>) -> usize {
+    nodes.map(|(cluster, node)| MachineId::new(cluster, node)).collect::<HashSet<_>>().len()
+}
+
+pub fn count_sites<'i>(clusters: impl Iterator<Item = &'i Cluster>) -> usize {
+    clusters.map(Cluster::site_key).collect::<HashSet<_>>().len()
+}
