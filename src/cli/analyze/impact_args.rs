@@ -1,7 +1,6 @@
 //! The arguments that `drill` and `diff` share.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::Inventory;
@@ -29,8 +28,10 @@ impl FailureDomain {
         }
     }
 
+    /// A site or machine fails with all of its roles.
     pub(crate) fn selectors(self, inventory: &Inventory) -> Vec<NodeSelector> {
-        let clusters = &inventory.clusters;
+        let sites = inventory.merge_parts();
+        let clusters = &sites.clusters;
         let keys: Vec<String> = match self {
             FailureDomain::Cluster => clusters.iter().map(|cluster| cluster.key.to_string()).collect(),
             FailureDomain::Region => {
@@ -39,11 +40,7 @@ impl FailureDomain {
                 regions.into_iter().map(|region| format!("region:{region}")).collect()
             }
             FailureDomain::Node => {
-                let nodes = |cluster: &steerdns_core::topology::cluster::Cluster| {
-                    let key = Arc::clone(&cluster.key);
-                    cluster.nodes.iter().map(move |node| format!("{key}/{}", node.key)).collect::<Vec<_>>()
-                };
-                clusters.iter().flat_map(nodes).collect()
+                sites.nodes().map(|(site, node)| format!("{}/{}", site.key, node.key)).collect()
             }
         };
         keys.iter().filter_map(|key| NodeSelector::parse(key).ok()).collect()
@@ -67,4 +64,27 @@ pub(crate) fn parse_percent(text: &str) -> Result<f64, String> {
     number
         .map(|number| number / 100.0)
         .ok_or_else(|| "expected a percentage from 0 to 1000, such as `5%`".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use steerdns_core::topology::cluster::{Cluster, Node};
+    use steerdns_core::topology::geo::location::GeoPoint;
+
+    fn part_of_fra(key: &str, nodes: &[&str]) -> Cluster {
+        let nodes = nodes.iter().map(|node| Node::new(node, Vec::new())).collect();
+        Cluster { part_of: Some("fra".into()), ..Cluster::new(key, GeoPoint::new(50.1, 8.7).unwrap(), nodes) }
+    }
+
+    #[test]
+    fn sites_and_machines_fail_with_all_roles() {
+        let clusters = vec![part_of_fra("fra-edge", &["a", "b"]), part_of_fra("fra-ingest", &["b", "c"])];
+        let inventory = Inventory { clusters };
+        for (kind, expected) in [(FailureDomain::Cluster, "fra"), (FailureDomain::Node, "fra/a fra/b fra/c")]
+        {
+            let selectors: Vec<String> = kind.selectors(&inventory).iter().map(ToString::to_string).collect();
+            assert_eq!(selectors.join(" "), expected);
+        }
+    }
 }

@@ -31,7 +31,12 @@ pub(super) fn find_worse_failures(
     }
 
     // Node failures have a budget of their own, so that they do not displace the failures of clusters and regions.
-    let node_failures = select_node_failures(&new_failures, old_inventory, new_inventory, &old.keys);
+    let node_failures = select_node_failures(
+        &new_failures,
+        &old_inventory.merge_parts(),
+        &new_inventory.merge_parts(),
+        &old.keys,
+    );
     let mut site_failures = new_failures;
     site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
     for failures in [site_failures, node_failures] {
@@ -59,7 +64,7 @@ impl<'f> OldFailures<'f> {
 
     /// Returns the worst node failure in the same cluster, or `None` unless `target` is a single node.
     fn find_worst_node(&self, target: &NodeSelector) -> Option<&'f SimulatedFailure> {
-        self.worst_nodes.get(self.keys.cluster(cluster_of_node(target)?)).copied()
+        self.worst_nodes.get(self.keys.site(cluster_of_node(target)?)).copied()
     }
 }
 
@@ -82,17 +87,17 @@ fn describe_unanswered(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> 
     messages
 }
 
-/// Returns the worst node failure of each cluster that is neither new nor has [gained nodes](has_gained_nodes).
+/// Returns the worst node failure of each site that is neither new nor has [gained nodes](has_gained_nodes).
 fn select_node_failures(
     failures: &[SimulatedFailure],
-    old_inventory: &Inventory,
-    new_inventory: &Inventory,
+    old_sites: &Inventory,
+    new_sites: &Inventory,
     old_keys: &OldKeys,
 ) -> Vec<SimulatedFailure> {
     let mut selected = Vec::new();
     for (key, failure) in find_worst_nodes(failures) {
-        if let Some(old) = find_cluster(old_inventory, old_keys.cluster(key))
-            && let Some(new) = find_cluster(new_inventory, key)
+        if let Some(old) = find_cluster(old_sites, old_keys.site(key))
+            && let Some(new) = find_cluster(new_sites, key)
             && !has_gained_nodes(old, new)
         {
             selected.push(failure.clone());
@@ -209,44 +214,61 @@ fn format_load(utilization: Option<f64>) -> String {
     utilization.map_or("n/a".into(), |utilization| format!("{:.0}%", utilization * 100.0))
 }
 
-/// The key that each cluster of the new version had in the old one, and likewise for each region as `region:NAME`.
-pub(super) struct OldKeys(HashMap<String, String>);
+/// The key that each cluster and each site of the new version had in the old one. The two can differ for the same
+/// name if an edit adds or removes a role.
+pub(super) struct OldKeys {
+    clusters: HashMap<String, String>,
+    sites: HashMap<String, String>,
+}
 
 impl OldKeys {
     pub(super) fn new(old: &Inventory, new: &Inventory) -> OldKeys {
-        let succession = ClusterSuccession::new(old, new);
-        let mut keys = HashMap::new();
-        let mut old_regions: HashMap<&str, BTreeSet<Option<&str>>> = HashMap::new();
-        for id in new.ids() {
-            let Some(old_id) = succession.predecessor(id) else { continue };
-            let cluster = new.cluster(id);
-            let old_cluster = old.cluster(old_id);
-            keys.insert(cluster.key.to_string(), old_cluster.key.to_string());
-            if let Some(region) = cluster.region.as_deref() {
-                old_regions.entry(region).or_default().insert(old_cluster.region.as_deref());
-            }
+        OldKeys {
+            clusters: find_old_keys(old, new),
+            sites: find_old_keys(&old.merge_parts(), &new.merge_parts()),
         }
-
-        // A region succeeds the one that all of its old clusters were in.
-        for (region, candidates) in old_regions {
-            if candidates.len() == 1
-                && let Some(Some(old_region)) = candidates.first()
-            {
-                keys.insert(format!("region:{region}"), format!("region:{old_region}"));
-            }
-        }
-        OldKeys(keys)
     }
 
     fn cluster<'k>(&'k self, key: &'k str) -> &'k str {
-        self.0.get(key).map_or(key, String::as_str)
+        self.clusters.get(key).map_or(key, String::as_str)
+    }
+
+    /// Also accepts the key of a part.
+    fn site<'k>(&'k self, key: &'k str) -> &'k str {
+        self.sites.get(key).map_or(self.cluster(key), String::as_str)
     }
 
     pub(super) fn target(&self, target: &NodeSelector) -> String {
         let text = target.to_string();
         match text.split_once('/') {
-            Some((cluster, node)) => format!("{}/{node}", self.cluster(cluster)),
-            None => self.cluster(&text).to_owned(),
+            Some((cluster, node)) => format!("{}/{node}", self.site(cluster)),
+            None => self.site(&text).to_owned(),
         }
     }
+}
+
+/// Maps the key of each cluster in `new` to its key in `old`, and likewise each region as `region:NAME`.
+fn find_old_keys(old: &Inventory, new: &Inventory) -> HashMap<String, String> {
+    let succession = ClusterSuccession::new(old, new);
+    let mut keys = HashMap::new();
+    let mut old_regions: HashMap<&str, BTreeSet<Option<&str>>> = HashMap::new();
+    for id in new.ids() {
+        let Some(old_id) = succession.predecessor(id) else { continue };
+        let cluster = new.cluster(id);
+        let old_cluster = old.cluster(old_id);
+        keys.insert(cluster.key.to_string(), old_cluster.key.to_string());
+        if let Some(region) = cluster.region.as_deref() {
+            old_regions.entry(region).or_default().insert(old_cluster.region.as_deref());
+        }
+    }
+
+    // A region succeeds the one that all of its old clusters were in.
+    for (region, candidates) in old_regions {
+        if candidates.len() == 1
+            && let Some(Some(old_region)) = candidates.first()
+        {
+            keys.insert(format!("region:{region}"), format!("region:{old_region}"));
+        }
+    }
+    keys
 }

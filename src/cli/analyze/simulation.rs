@@ -20,6 +20,7 @@ use steerdns_core::health::target::ProbeTarget;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::topology::cluster::ClusterId;
 use steerdns_core::topology::geo::location_table::LocationTable;
+use steerdns_core::topology::machines::count_machines;
 
 /// The limit on the number of rebalanced failures times the number of ranked lists. Run time grows with both.
 const REBALANCE_BUDGET: usize = 1 << 16;
@@ -177,23 +178,25 @@ impl FailureSimulator<'_> {
         inventory.ids().filter(is_affected).collect()
     }
 
-    /// Does not count nodes that are already down.
+    /// Counts a machine once, and not at all if it is already down.
     fn count_affected_nodes(&self, kill: &[NodeSelector]) -> usize {
         let SimulationBaseline { snapshot, down, .. } = self.baseline;
-        let count_in = |id: ClusterId| {
+        let mut failing = Vec::new();
+        for id in self.affected_clusters(kill) {
             let cluster = snapshot.plan.inventory.cluster(id);
-            let fails = |index: &usize| {
-                let selects =
-                    |selector: &NodeSelector| selector.matches_node(cluster, &cluster.nodes[*index]);
+            for (index, node) in cluster.nodes.iter().enumerate() {
+                let selects = |selector: &NodeSelector| selector.matches_node(cluster, node);
+                if !kill.iter().any(selects) || down.iter().any(selects) {
+                    continue;
+                }
+
                 let targets = snapshot.pools[id].targets.iter();
-                let mut targets = targets.filter(|state| usize::from(state.target.node) == *index).peekable();
-                kill.iter().any(selects)
-                    && !down.iter().any(selects)
-                    && (targets.peek().is_none()
-                        || targets.any(|state| state.effective_verdict != Verdict::Down))
-            };
-            (0..cluster.nodes.len()).filter(fails).count()
-        };
-        self.affected_clusters(kill).into_iter().map(count_in).sum()
+                let mut targets = targets.filter(|state| usize::from(state.target.node) == index).peekable();
+                if targets.peek().is_none() || targets.any(|state| state.effective_verdict != Verdict::Down) {
+                    failing.push((cluster, node));
+                }
+            }
+        }
+        count_machines(failing.into_iter())
     }
 }
