@@ -2,7 +2,9 @@
 
 use steerdns_server::stats::ServerStats;
 
+use super::history::RecordedServer;
 use crate::support::sim_server::{MemoryFiles, SimServer};
+use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::observability::status::ServerStatus;
 
 const CLUSTERS: &str = r#"
@@ -83,5 +85,31 @@ fn nodes_of_two_clusters_are_one_machine_only_with_the_same_address() {
         );
         let sim = start_sim_with(&clusters, "service.play.check = 'web'");
         assert_eq!(build_status(&sim).account.headline, format!("No problems: {expected}, 0 down"));
+    }
+}
+
+#[test]
+fn report_counts_sites_and_machines() {
+    for (selectors, nodes, expected) in [
+        (&["fra-edge/fra-1", "fra-ingest/fra-1"][..], 1, "1 node in cluster fra was down"),
+        (&["fra-ingest/fra-1"][..], 1, "1 node in cluster fra-ingest was down"),
+        (
+            &["fra-edge", "fra-ingest"][..],
+            4,
+            "The whole cluster fra (fra-edge, fra-ingest) was down: 4 nodes",
+        ),
+        (&["fra-ingest"][..], 3, "The whole cluster fra-ingest was down: 3 nodes"),
+    ] {
+        let mut server = RecordedServer::from_sim(start_sim());
+        server.advance_secs(5);
+        for selector in selectors {
+            server.apply_to_targets(selector, SimServer::bring_down);
+        }
+        server.advance_secs(20);
+
+        let report = server.build_report();
+        assert_eq!(report.summary.nodes, nodes, "{selectors:?}");
+        let failure = build_report_document(&report, 0).summary[0].1.replace(" (IPv4)", "");
+        assert!(failure.starts_with(expected), "{failure}");
     }
 }

@@ -173,6 +173,9 @@ fn deserialize_known_payload<'de, D: Deserializer<'de>>(input: D) -> Result<Opti
 pub struct TargetOutage {
     /// The cluster's key when the outage started.
     pub cluster: String,
+    /// See [`Cluster::part_of`](crate::topology::cluster::Cluster::part_of).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
     /// The node's key when the outage started.
     pub node: String,
     /// The address in DNS responses, or the name by which clients reach the node.

@@ -219,6 +219,7 @@ impl TargetOutageTracker {
 
         TargetOutage {
             cluster: spec.key.cluster.to_string(),
+            site: spec.site.as_deref().map(str::to_owned),
             node: spec.key.node.to_string(),
             address: spec.format_address(),
             check: spec.key.check.to_string(),

@@ -56,6 +56,9 @@ pub struct IncidentReport {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeFailure {
     pub cluster: String,
+    /// See [`Cluster::part_of`](crate::topology::cluster::Cluster::part_of).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
     pub node: String,
     pub check: String,
     /// The addresses that were down.
@@ -91,6 +94,17 @@ pub struct NodeFailure {
     pub notes: BTreeSet<String>,
     /// The servers that found the node down.
     pub servers: BTreeSet<String>,
+}
+
+impl NodeFailure {
+    pub(super) fn site_key(&self) -> &str {
+        self.site.as_deref().unwrap_or(&self.cluster)
+    }
+
+    /// Returns the keys of the site and the node, which are the same for all roles of a machine.
+    pub(super) fn machine(&self) -> (&str, &str) {
+        (self.site_key(), &self.node)
+    }
 }
 
 /// Clients that did not get healthy nodes of their preferred cluster.
@@ -395,6 +409,7 @@ fn summarize_node_failure(
 
     NodeFailure {
         cluster: first.cluster.clone(),
+        site: first.site.clone(),
         node: first.node.clone(),
         check: first.check.clone(),
         addresses: outages().map(|outage| outage.address.clone()).collect(),

@@ -10,7 +10,7 @@ use super::traffic_impact::{ServerQueryWeight, TrafficImpact};
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct IncidentSummary {
-    /// How many nodes were down at some time.
+    /// How many machines were down at some time.
     pub nodes: usize,
     pub clusters: BTreeSet<String>,
     /// When the first node failure or traffic shift started, which may be before the period. `None` if there
@@ -39,7 +39,7 @@ impl IncidentSummary {
             let failures = failures.iter().map(|failure| (failure.since, failure.until));
             failures.chain(shifts.iter().map(|shift| (shift.since, shift.until)))
         };
-        let nodes: BTreeSet<_> = failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect();
+        let nodes: BTreeSet<_> = failures.iter().map(|failure| failure.machine()).collect();
         let phases: Vec<_> = shifts.iter().map(TrafficShift::as_phased).collect();
         IncidentSummary {
             nodes: nodes.len(),

@@ -120,8 +120,7 @@ impl ReportSectionBuilder<'_> {
             clusters.push((name, others.into_iter().flat_map(|(_, failures)| failures).collect()));
         }
         let lanes = clusters.into_iter().map(|(name, failures)| {
-            let nodes: BTreeSet<_> =
-                failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect();
+            let nodes: BTreeSet<_> = failures.iter().map(|failure| failure.machine()).collect();
             let spans = failures.iter().map(|failure| (failure.since, failure.until));
             let label = format!("{name}: {} down", format_count(nodes.len(), "node"));
             range.build_lane(label, ReportLaneKind::Failures, spans)

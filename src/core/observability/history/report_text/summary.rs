@@ -33,7 +33,7 @@ impl ReportSectionBuilder<'_> {
     fn describe_failure(&self) -> String {
         let (drills, failures) = self.split_drills();
         let count_nodes = |failures: &[&NodeFailure]| {
-            failures.iter().map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
+            failures.iter().map(|failure| failure.machine()).collect::<BTreeSet<_>>().len()
         };
 
         match (failures.first(), self.report.moves.first()) {
@@ -43,7 +43,7 @@ impl ReportSectionBuilder<'_> {
                 let nodes = format_count(count_nodes(&failures), "node");
                 let cause = &first.cause;
                 let verb = if count_nodes(&failures) == 1 { "was" } else { "were" };
-                let keys: BTreeSet<String> = failures.iter().map(|failure| failure.cluster.clone()).collect();
+                let keys = name_affected_sites(&failures);
                 let count = keys.len();
                 let clusters = format_name_list(keys);
                 let failure = match (self.describe_failed_clusters(), count) {
@@ -80,15 +80,28 @@ impl ReportSectionBuilder<'_> {
                 types.entry(&key.from).or_default().insert(&key.rtype);
             }
         }
-        let names =
-            types.iter().map(|(cluster, types)| match (types.contains("A"), types.contains("AAAA")) {
+
+        let failures = self.report.failures.iter();
+        let sites: BTreeMap<&str, &str> =
+            failures.map(|failure| (&*failure.cluster, failure.site_key())).collect();
+        let mut parts_by_site: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (cluster, types) in types {
+            let name = match (types.contains("A"), types.contains("AAAA")) {
                 (true, false) => format!("{cluster} (IPv4)"),
                 // A CNAME follows the health of IPv4.
                 (false, true) if !types.contains("CNAME") => format!("{cluster} (IPv6)"),
-                _ => (*cluster).to_owned(),
-            });
+                _ => cluster.to_owned(),
+            };
+            parts_by_site.entry(sites.get(cluster).copied().unwrap_or(cluster)).or_default().push(name);
+        }
+
+        // The history does not record whether a site has further parts, so the failed ones are listed.
+        let names = parts_by_site.iter().map(|(site, parts)| match &parts[..] {
+            [only] => only.clone(),
+            _ => format!("{site} ({})", parts.join(", ")),
+        });
         let names = format_name_list(names.collect());
-        match types.len() {
+        match parts_by_site.len() {
             0 => None,
             1 => Some(format!("The whole cluster {names} was down")),
             count => Some(format!("{count} whole clusters were down: {names}")),
@@ -135,7 +148,7 @@ impl ReportSectionBuilder<'_> {
     fn describe_failover(&self) -> String {
         let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
             let failures = self.report.failures.iter().filter(|failure| predicate(failure));
-            failures.map(|failure| (&failure.cluster, &failure.node)).collect::<BTreeSet<_>>().len()
+            failures.map(NodeFailure::machine).collect::<BTreeSet<_>>().len()
         };
         let late = count_nodes(|failure| failure.late);
         let stayed = count_nodes(|failure| failure.stayed);
@@ -201,4 +214,16 @@ impl ReportSectionBuilder<'_> {
             false => format!("{amount} All of this traffic was rerouted."),
         }
     }
+}
+
+/// Returns one name for each site that has failures. That is the name of a part if no other part has any.
+fn name_affected_sites(failures: &[&NodeFailure]) -> BTreeSet<String> {
+    let mut names: BTreeMap<&str, &str> = BTreeMap::new();
+    for failure in failures {
+        let name = names.entry(failure.site_key()).or_insert(&failure.cluster);
+        if **name != *failure.cluster {
+            *name = failure.site_key();
+        }
+    }
+    names.into_values().map(str::to_owned).collect()
 }
