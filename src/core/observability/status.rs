@@ -348,7 +348,7 @@ impl ServerStatus {
     pub fn describe_impact(&self, problem: &ActiveProblem) -> Option<&'static str> {
         let subject = problem.labels.get(AlertLabel::Cluster.name());
         let mut clusters =
-            self.clusters.iter().filter(|cluster| subject.is_none_or(|key| *key == cluster.cluster));
+            self.clusters.iter().filter(|cluster| subject.is_none_or(|key| cluster.has_name(key)));
         let is_misleading =
             problem.viewers == ViewerImpact::Unaffected && clusters.any(|cluster| cluster.bypass.is_some());
         if is_misleading { None } else { Some(problem.viewers.description()) }

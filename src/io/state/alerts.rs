@@ -106,7 +106,7 @@ mod tests {
     fn sample_alerts(summary: String) -> StoredAlerts {
         let region = Some(AffectedRegion { key: "asia".into(), clusters: 3, nodes: 12 });
         let condition = AlertCondition {
-            place: Some(AffectedCluster { cluster: "sin".into(), nodes: 4, region }),
+            place: Some(AffectedCluster { cluster: "sin".into(), nodes: 4, site: None, region }),
             is_inhibited: true,
             ..AlertCondition::new(
                 AlertKey::with_label(AlertKind::NodeDown, AlertLabel::Cluster, "sin".into()),

@@ -77,11 +77,7 @@ fn cluster_outage_is_stated_once() {
 #[test]
 fn checks_that_fail_in_different_families_are_not_merged() {
     let [fired, _] = notify(|check, is_ipv4| (check == "play") == is_ipv4);
-    assert!(
-        fired.summary.contains("for IPv4:") && fired.summary.ends_with("(and 1 more)"),
-        "{}",
-        fired.summary
-    );
+    assert!(fired.summary.contains(" IPv4:") && fired.summary.ends_with("(and 1 more)"), "{}", fired.summary);
 }
 
 fn next_message(sim: &mut SimServer, manager: &mut AlertManager) -> String {

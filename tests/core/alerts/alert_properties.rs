@@ -30,7 +30,7 @@ fn time_at(seconds: u64) -> Duration {
 /// Returns the location of a four-node cluster in a region of three clusters.
 fn cluster_location(cluster: &str) -> AffectedCluster {
     let region = AffectedRegion { key: "north".into(), clusters: 3, nodes: 12 };
-    AffectedCluster { cluster: cluster.into(), nodes: 4, region: Some(region) }
+    AffectedCluster { cluster: cluster.into(), nodes: 4, site: None, region: Some(region) }
 }
 
 fn node_down(cluster: &str, number: usize) -> AlertCondition {

@@ -13,8 +13,8 @@
 //! ```
 //!
 //! An alert that fires after its group's notification gets a new group key, so that the receiver does not merge a new
-//! problem into an old incident. Alerts are grouped by region when more than half of the region's clusters (and at least
-//! two) have the same problem.
+//! problem into an old incident. Alerts are grouped by [site](crate::topology::cluster::Cluster::part_of), or by region
+//! when more than half of the region's sites (and at least two) have the same problem.
 //!
 //! While the conditions stay the same, a tick costs nothing until the next notification can be due.
 
@@ -28,7 +28,7 @@ use super::condition::batch::{ConditionBatch, are_batches_equivalent};
 use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
 use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
-    cluster_and_node, format_summary,
+    format_summary, site_and_node,
 };
 use super::text::outage::OutageEnd;
 use super::timing::AlertTiming;
@@ -81,7 +81,7 @@ enum AlertPhase {
 
 /// Conditions that are due for a notification, each with the time at which it became due.
 type DueAlerts = Vec<(Duration, AlertKey)>;
-/// The total number of clusters in a region, and the keys of the affected ones.
+/// The total number of sites in a region, and the keys of the affected ones.
 type RegionClusters<'d> = (usize, BTreeSet<&'d Arc<str>>);
 
 /// Counts for notification summaries. They are computed in one pass, because there may be a thousand
@@ -362,7 +362,7 @@ impl AlertManager {
         }
     }
 
-    /// Returns one notification for each group of alerts with the same kind and the same cluster or region.
+    /// Returns one notification for each group of alerts with the same kind and the same site or region.
     fn fire_due_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let due_time = |alert: &TrackedAlert| match alert.phase {
@@ -390,6 +390,7 @@ impl AlertManager {
 
         let mut fired = Vec::new();
         for ((kind, scope), members) in ready {
+            let scope = scope.map(|scope| self.narrow_scope(scope, &members));
             let scope_suffix = scope.as_ref().map_or_else(String::new, |scope| format!("/{}", scope.key()));
             let name = format!("{}{scope_suffix}/{}", kind.name(), now.as_millis()).into();
             let group = Arc::new(AlertGroup { name, scope });
@@ -410,8 +411,20 @@ impl AlertManager {
         fired.iter().map(notification).collect()
     }
 
-    /// Returns the regions in which most clusters have the same kind of alert, each with that kind. This is
-    /// treated as one event, not one per cluster. `due_time` returns `Some` for a pending alert that is due.
+    /// Replaces a site with one of its parts if all `members` are about that part.
+    fn narrow_scope(&self, scope: AlertScope, members: &[(Duration, AlertKey)]) -> AlertScope {
+        let affected = members.iter().filter_map(|(_, key)| self.alerts[key].condition.place.as_ref());
+        let clusters: BTreeSet<&Arc<str>> = affected.map(|affected| &affected.cluster).collect();
+        match clusters.first().copied() {
+            Some(only) if clusters.len() == 1 && matches!(scope, AlertScope::Cluster(_)) => {
+                AlertScope::Cluster(Arc::clone(only))
+            }
+            _ => scope,
+        }
+    }
+
+    /// Returns the regions in which most sites have the same kind of alert, each with that kind. This is
+    /// treated as one event, not one per site. `due_time` returns `Some` for a pending alert that is due.
     fn find_regional_outages(
         &self,
         due_time: &impl Fn(&TrackedAlert) -> Option<Duration>,
@@ -427,7 +440,7 @@ impl AlertManager {
                     .entry((key.kind, Arc::clone(&region.key)))
                     .or_insert((region.clusters, BTreeSet::new()))
                     .1;
-                clusters.insert(&affected.cluster);
+                clusters.insert(affected.site_key());
             }
         }
         let is_majority =
@@ -528,19 +541,31 @@ impl AlertManager {
             if alert.condition.identity.is_full_node() {
                 continue;
             }
-            let cluster =
-                is_node_alert.then(|| (AlertScope::Cluster(Arc::clone(&affected.cluster)), affected.nodes));
-            let region = alert.condition.region().map(|region| {
+
+            let mut totals = Vec::new();
+            if is_node_alert {
+                totals.push((AlertScope::Cluster(Arc::clone(&affected.cluster)), affected.nodes));
+                totals.extend(
+                    affected
+                        .site
+                        .as_ref()
+                        .map(|site| (AlertScope::Cluster(Arc::clone(&site.key)), site.nodes)),
+                );
+            }
+            if let Some(region) = &affected.region {
                 let total = if is_node_alert { region.nodes } else { region.clusters };
-                (AlertScope::Region(Arc::clone(&region.key)), total)
-            });
+                totals.push((AlertScope::Region(Arc::clone(&region.key)), total));
+            }
+
             let is_down = matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. });
-            for (scope, total) in cluster.into_iter().chain(region) {
+            let is_partial = alert.condition.facts.as_ref().is_some_and(|facts| facts.is_partial());
+            for (scope, total) in totals {
                 let is_new = is_down
-                    && cluster_and_node(&alert.condition)
+                    && site_and_node(&alert.condition)
                         .is_some_and(|subject| counted.insert((kind, scope.clone(), subject)));
-                let down = counts.down.entry((kind, scope)).or_insert(AffectedCount { affected: 0, total });
+                let down = counts.down.entry((kind, scope)).or_default();
                 down.affected += usize::from(is_new);
+                down.is_partial |= is_down && is_partial;
                 down.total = total;
             }
         }
@@ -582,8 +607,7 @@ impl AlertManager {
     }
 }
 
-/// Returns the alert's region if `regional_outages` lists it with the same kind, otherwise its cluster, if
-/// any.
+/// Returns the alert's region if `regional_outages` lists it with the same kind, otherwise its site, if any.
 fn grouping_scope(
     condition: &AlertCondition,
     regional_outages: &BTreeSet<(AlertKind, Arc<str>)>,
@@ -593,7 +617,7 @@ fn grouping_scope(
     let region = region
         .filter(|region| regional_outages.contains(region) && !condition.identity.is_full_node())
         .map(|(_, region_key)| AlertScope::Region(region_key));
-    Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(&affected.cluster))))
+    Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(affected.site_key()))))
 }
 
 /// Returns the kind of an inhibited condition that [`AlertKind::inhibitors`] does not cover.
@@ -620,7 +644,12 @@ mod tests {
     fn node_down(number: usize, is_inhibited: bool) -> AlertCondition {
         let labels = vec![(AlertLabel::Node, number.to_string().into())];
         AlertCondition {
-            place: Some(AffectedCluster { cluster: (number / 4).to_string().into(), nodes: 4, region: None }),
+            place: Some(AffectedCluster {
+                cluster: (number / 4).to_string().into(),
+                nodes: 4,
+                site: None,
+                region: None,
+            }),
             is_inhibited,
             ..AlertCondition::new(
                 AlertKey { kind: AlertKind::NodeDown, labels },

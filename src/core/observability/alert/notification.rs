@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::condition::{
-    AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, MAX_SUMMARY_CHARS, sanitize_line,
-};
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, MAX_SUMMARY_CHARS, sanitize_line};
 use super::legacy;
 use super::text::outage::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
-use crate::base::text::format_and_more;
+use crate::base::text::{format_and_more, join_truncated};
 
 /// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no
 /// more.
 pub const MAX_LISTED_ALERTS: usize = 50;
+/// The maximum number of outages that the summary for a region names.
+const MAX_NAMED_OUTAGES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -91,6 +91,7 @@ pub struct AlertGroup {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertScope {
+    /// A site, or one of its parts if the others are not affected.
     Cluster(Arc<str>),
     /// A region in which most clusters are affected.
     Region(Arc<str>),
@@ -145,11 +146,21 @@ impl Alert {
 }
 
 /// The "N of M" figures in a summary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AffectedCount {
     /// How many nodes or clusters are down now, regardless of when they were reported.
     pub(super) affected: usize,
     pub(super) total: usize,
+    /// Whether any of the clusters is down for only some services or roles.
+    pub(super) is_partial: bool,
+}
+
+impl AffectedCount {
+    /// Returns a text such as "down", to follow the figures.
+    fn describe_state(self, kind: AlertKind) -> &'static str {
+        let [_, firing_state, _] = kind.count_phrases();
+        if self.is_partial { "down or partially down" } else { firing_state }
+    }
 }
 
 /// `conditions` are not empty, and all of one kind. `scope` is the name of their cluster or region.
@@ -177,8 +188,10 @@ pub(super) fn format_summary(
         ([_], _, Some(AffectedCount { affected: 1, .. })) if event != AlertEvent::Resolved => {
             first.to_owned()
         }
-        ([_], Some(scope), Some(AffectedCount { affected, total })) if event != AlertEvent::Resolved => {
-            let [plural_noun, firing_state, _] = kind.count_phrases();
+        ([_], Some(scope), Some(counts)) if event != AlertEvent::Resolved => {
+            let [plural_noun, ..] = kind.count_phrases();
+            let AffectedCount { affected, total, .. } = counts;
+            let firing_state = counts.describe_state(kind);
             format!("{first}; {scope}: {affected} of {total} {plural_noun} {firing_state}")
         }
         (_, Some(scope), Some(counts)) => {
@@ -200,10 +213,10 @@ fn format_count_summary(
     counts: AffectedCount,
     is_recovery: bool,
 ) -> String {
-    let subjects: BTreeSet<_> =
-        conditions.iter().filter_map(|condition| cluster_and_node(condition)).collect();
-    let [plural_noun, firing_state, resolved_state] = kind.count_phrases();
-    let AffectedCount { affected, total } = counts;
+    let subjects: BTreeSet<_> = conditions.iter().filter_map(|condition| site_and_node(condition)).collect();
+    let [plural_noun, _, resolved_state] = kind.count_phrases();
+    let firing_state = counts.describe_state(kind);
+    let AffectedCount { affected, total, is_partial } = counts;
     if event == AlertEvent::Resolved {
         let resolved_state = if is_recovery { resolved_state } else { "no longer alerting" };
         let count = subjects.len();
@@ -215,16 +228,31 @@ fn format_count_summary(
             ),
         };
     }
-    // A node may be down at several addresses and under several checks.
-    let alert_count = if conditions.len() > subjects.len() {
+
+    let details = if is_partial {
+        let outages: BTreeSet<String> =
+            conditions.iter().filter_map(|condition| name_outage(condition)).collect();
+        format!(" ({})", join_truncated(outages, MAX_NAMED_OUTAGES))
+    } else if conditions.len() > subjects.len() {
+        // A node may be down at several addresses, under several checks and in several roles.
         format!(" ({} alerts)", conditions.len())
     } else {
         String::new()
     };
-    format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{alert_count}")
+    format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{details}")
 }
 
-pub(super) fn cluster_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
-    let AffectedCluster { cluster, .. } = condition.place.as_ref()?;
-    Some((cluster, condition.identity.label(AlertLabel::Node)))
+/// Returns a text such as "sin", "sin-ingest" or "sin for service ingest.example.com".
+fn name_outage(condition: &AlertCondition) -> Option<String> {
+    let affected = condition.place.as_ref()?;
+    let facts = condition.facts.as_ref()?;
+    Some(match &facts.services {
+        Some(services) => format!("{} for {services}", affected.cluster),
+        None if facts.is_site_down() => affected.site_key().to_string(),
+        None => affected.cluster.to_string(),
+    })
+}
+
+pub(super) fn site_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {
+    Some((condition.place.as_ref()?.site_key(), condition.identity.label(AlertLabel::Node)))
 }

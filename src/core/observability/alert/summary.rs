@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -20,10 +20,11 @@ use crate::authority::snapshot::name_groups::NameGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::time::format_rfc3339;
 use crate::health::verdict::Verdict;
-use crate::topology::cluster::{IpFamily, OverrideKind};
-use crate::topology::machines::count_machines;
+use crate::topology::cluster::{ClusterId, IpFamily, OverrideKind};
+use crate::topology::machines::{count_machines, count_sites};
 
-/// One current problem. Conditions that differ only in address, family or check are merged into one problem.
+/// One current problem. Conditions that differ only in address, family or check are merged into one problem, and so
+/// are the roles of a machine or of a site that is down. The `cluster` label then names the site.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ActiveProblem {
@@ -71,8 +72,14 @@ impl ActiveProblem {
         OUTAGE_KINDS.iter().any(|kind| kind.name() == self.alert)
     }
 
-    /// Keeps the worse impact, the earlier start time and both summaries, and is firing if either is.
-    fn merge(&mut self, other: ActiveProblem) {
+    /// Keeps the worse impact, the earlier start time and both summaries, and is firing if either is. `key` is the
+    /// [`problem_key`] of both.
+    fn merge(&mut self, other: ActiveProblem, key: &AlertKey) {
+        if self.label(AlertLabel::Cluster) != other.label(AlertLabel::Cluster)
+            && let Some(site) = key.label(AlertLabel::Cluster)
+        {
+            self.labels.insert(AlertLabel::Cluster.name().into(), Arc::clone(site));
+        }
         self.viewers = self.viewers.max(other.viewers);
         if other.since < self.since {
             self.since = other.since;
@@ -84,11 +91,23 @@ impl ActiveProblem {
     }
 }
 
-/// Removes the family, address and check labels, so that alerts that differ only in those are one problem.
-fn problem_key(key: &AlertKey) -> AlertKey {
-    let is_common = |label| !matches!(label, AlertLabel::Family | AlertLabel::Address | AlertLabel::Check);
-    let labels = key.labels.iter().filter(|(label, _)| is_common(*label)).cloned();
-    AlertKey { kind: key.kind, labels: labels.collect() }
+/// Returns the same key for the conditions that form one [`ActiveProblem`].
+fn problem_key(condition: &AlertCondition) -> AlertKey {
+    let key = &condition.identity;
+    let spans_roles = key.label(AlertLabel::Node).is_some()
+        || condition.facts.as_ref().is_some_and(|facts| facts.is_site_down());
+
+    let mut labels = Vec::new();
+    for (label, value) in &key.labels {
+        match (label, &condition.place) {
+            (AlertLabel::Family | AlertLabel::Address | AlertLabel::Check, _) => {}
+            (AlertLabel::Cluster, Some(affected)) if spans_roles => {
+                labels.push((*label, Arc::clone(affected.site_key())));
+            }
+            _ => labels.push((*label, Arc::clone(value))),
+        }
+    }
+    AlertKey { kind: key.kind, labels }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -122,7 +141,7 @@ impl ProblemSummary {
 
         for condition in conditions.into_iter().filter(|condition| !condition.is_inhibited) {
             if OUTAGE_KINDS.contains(&condition.identity.kind) {
-                outages.entry(problem_key(&condition.identity)).or_default().push(condition.text());
+                outages.entry(problem_key(condition)).or_default().push(condition.text());
             }
             if condition.identity.kind == AlertKind::AllDown {
                 all_down_reloads.insert(condition.facts.as_ref().and_then(|facts| facts.reload.as_ref()));
@@ -136,8 +155,8 @@ impl ProblemSummary {
             let alert = Alert { since, ..Alert::from_condition(condition) };
             let problem =
                 ActiveProblem::from_alert(&alert, stage, analyzer.condition_impact(&condition.identity));
-            match index_by_key.entry(problem_key(&condition.identity)) {
-                Entry::Occupied(entry) => problems[*entry.get()].merge(problem),
+            match index_by_key.entry(problem_key(condition)) {
+                Entry::Occupied(entry) => problems[*entry.get()].merge(problem, entry.key()),
                 Entry::Vacant(entry) => {
                     entry.insert(problems.len());
                     problems.push(problem);
@@ -317,13 +336,14 @@ impl SummaryContext<'_> {
         let headline = match similar {
             _ if first_is(AlertKind::AllDown) => Some(self.format_all_down()),
             1 if first_is(AlertKind::ClusterDown) => self.format_cluster_down(first),
-            1 if first_is(AlertKind::NodeDown) => Some(self.format_node_down(first)),
-            count if first_is(AlertKind::ClusterDown) => {
-                Some(format!("{count} clusters are down or partially down"))
+            _ if first_is(AlertKind::ClusterDown) => {
+                let count = self.count_down_sites();
+                (count > 1).then(|| format!("{count} clusters are down or partially down"))
             }
-            count if first_is(AlertKind::NodeDown) => {
-                Some(format!("{count} nodes are down or partially down"))
-            }
+            _ if first_is(AlertKind::NodeDown) => Some(match self.count_down_machines() {
+                0 | 1 => self.format_node_down(first),
+                count => format!("{count} nodes are down or partially down"),
+            }),
             _ => None,
         };
         match (headline, total - similar) {
@@ -389,60 +409,103 @@ impl SummaryContext<'_> {
         count_machines(accepted.into_iter())
     }
 
+    /// Returns the `cluster` and `node` labels of the problems of one kind.
+    fn find_subjects(&self, kind: AlertKind) -> HashSet<(&str, &str)> {
+        let problems = self.problems.iter().filter(|problem| problem.alert == kind.name());
+        problems
+            .map(|problem| (problem.label(AlertLabel::Cluster), problem.label(AlertLabel::Node)))
+            .collect()
+    }
+
+    fn count_down_sites(&self) -> usize {
+        let down = self.find_subjects(AlertKind::ClusterDown);
+        count_sites(self.snapshot.plan.inventory.clusters.iter().filter(|cluster| {
+            down.contains(&(&*cluster.key, "")) || down.contains(&(&**cluster.site_key(), ""))
+        }))
+    }
+
+    fn count_down_machines(&self) -> usize {
+        let down = self.find_subjects(AlertKind::NodeDown);
+        count_machines(self.snapshot.plan.inventory.nodes().filter(|(cluster, node)| {
+            down.contains(&(&*cluster.key, &*node.key)) || down.contains(&(&**cluster.site_key(), &*node.key))
+        }))
+    }
+
+    /// Returns the cluster `name`, or the parts of the site `name`, as far as services use them.
+    fn find_used_clusters(&self, name: &str) -> Vec<ClusterId> {
+        let inventory = &self.snapshot.plan.inventory;
+        let named = inventory.ids().filter(|id| inventory.cluster(*id).has_name(name));
+        named.filter(|id| self.node_states[usize::from(id.0)].is_used).collect()
+    }
+
     /// Returns `None` if the cluster is down only for one address family or some services.
     fn format_cluster_down(&self, problem: &ActiveProblem) -> Option<String> {
         let key = problem.label(AlertLabel::Cluster);
-        let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
-        let index = clusters.position(|(cluster, _)| *cluster.key == *key);
-        let nodes = index.map_or(&[][..], |index| &self.node_states[index].states);
-        if DisplayState::from_node_states(nodes) != DisplayState::Down {
+        let mut states = Vec::new();
+        let mut causes = BTreeSet::new();
+        let mut started = HashSet::new();
+        let mut healthy_but_drained = HashSet::new();
+        let mut healthy_but_forced_down = HashSet::new();
+        for id in self.find_used_clusters(key) {
+            let targets = self.snapshot.pools[id].targets.iter().filter(|target| !target.is_starting);
+            causes.extend(targets.clone().filter_map(|target| Some(target.health.cause()?.to_string())));
+
+            for (index, node) in self.snapshot.plan.inventory.cluster(id).nodes.iter().enumerate() {
+                let state = self.node_states[usize::from(id.0)].states[index];
+                states.push(state);
+                if state != DisplayState::Starting {
+                    started.insert(&node.key);
+                }
+
+                let mut own_targets =
+                    targets.clone().filter(|target| usize::from(target.target.node) == index);
+                let is_healthy = own_targets.all(TargetState::is_up);
+                if is_healthy && state == DisplayState::Drained {
+                    healthy_but_drained.insert(&node.key);
+                } else if is_healthy && state == DisplayState::TakenOut {
+                    healthy_but_forced_down.insert(&node.key);
+                }
+            }
+        }
+        if DisplayState::from_node_states(&states) != DisplayState::Down {
             return None;
         }
 
-        let targets = index.into_iter().flat_map(|index| &self.snapshot.pools[index].targets);
-        let targets = targets.filter(|state| !state.is_starting);
-        let count_healthy = |wanted: DisplayState| {
-            let is_healthy = |node: &usize| {
-                targets
-                    .clone()
-                    .filter(|state| usize::from(state.target.node) == *node)
-                    .all(TargetState::is_up)
-            };
-            (0..nodes.len()).filter(|node| nodes[*node] == wanted).filter(is_healthy).count()
+        let healthy = healthy_but_drained.union(&healthy_but_forced_down).count();
+        let exclusion = match (healthy_but_drained.len(), healthy_but_forced_down.len()) {
+            (0, 0) => "",
+            (_, 0) => " but drained",
+            (0, _) => " but forced down",
+            _ => " but drained or forced down",
         };
-        let (healthy, exclusion) = match [DisplayState::Drained, DisplayState::TakenOut].map(count_healthy) {
-            [0, 0] => (0, ""),
-            [drained, 0] => (drained, " but drained"),
-            [0, forced_down] => (forced_down, " but forced down"),
-            [drained, forced_down] => (drained + forced_down, " but drained or forced down"),
-        };
-
-        let causes: BTreeSet<String> =
-            targets.filter_map(|state| Some(state.health.cause()?.to_string())).collect();
         let others = if causes.len() > 1 { ", among other errors" } else { "" };
         let cause = causes.first().map_or_else(String::new, |first| format!(" ({first}{others})"));
-        let started = nodes.iter().filter(|state| **state != DisplayState::Starting).count();
-        Some(format!("Cluster {key} is down: {healthy}/{started} nodes healthy{exclusion}{cause}"))
+        Some(format!("Cluster {key} is down: {healthy}/{} nodes healthy{exclusion}{cause}", started.len()))
     }
 
     fn format_node_down(&self, problem: &ActiveProblem) -> String {
-        let [cluster, node] = [AlertLabel::Cluster, AlertLabel::Node].map(|label| problem.label(label));
-        let targets = self.snapshot.pools.iter().flat_map(|pools| &pools.targets);
+        let cluster = problem.label(AlertLabel::Cluster);
+        let node = problem.label(AlertLabel::Node);
+        let ids = self.find_used_clusters(cluster);
+
+        let targets = ids.iter().flat_map(|id| &self.snapshot.pools[*id].targets);
         let mut down = targets.filter(|target_state| {
-            let key = &target_state.target.spec.key;
-            (&*key.cluster, &*key.node) == (cluster, node) && target_state.effective_verdict == Verdict::Down
+            *target_state.target.spec.key.node == *node && target_state.effective_verdict == Verdict::Down
         });
         if down.clone().next().is_some()
             && down.all(|target_state| target_state.health.status.is_partially_failing())
         {
             return format!("Node {cluster}/{node} is failing intermittently and was removed from rotation");
         }
-        let mut clusters = self.snapshot.plan.inventory.clusters.iter().zip(&self.node_states);
-        let state =
-            clusters.find(|(candidate, _)| *candidate.key == *cluster).and_then(|(candidate, nodes)| {
-                Some(nodes.states[candidate.nodes.iter().position(|candidate| *candidate.key == *node)?])
-            });
-        format!("Node {cluster}/{node} is {}", state.unwrap_or(DisplayState::Down).display_name())
+
+        let mut states = Vec::new();
+        for id in &ids {
+            let nodes = &self.snapshot.plan.inventory.cluster(*id).nodes;
+            if let Some(index) = nodes.iter().position(|candidate| *candidate.key == *node) {
+                states.push(self.node_states[usize::from(id.0)].states[index]);
+            }
+        }
+        format!("Node {cluster}/{node} is {}", DisplayState::from_node_states(&states).display_name())
     }
 }
 

@@ -70,7 +70,7 @@ pub(super) fn render_problem_list(data: &DashboardData, cluster: Option<&Cluster
     let resolved = status.alerts.iter().filter(|alert| alert.stage == AlertStage::Ending);
     let mut problems: Vec<&ActiveProblem> = status.account.problems.iter().chain(resolved).collect();
     if let Some(cluster) = cluster {
-        problems.retain(|problem| *problem.label(AlertLabel::Cluster) == *cluster.cluster);
+        problems.retain(|problem| cluster.has_name(problem.label(AlertLabel::Cluster)));
     }
 
     let total = problems.len();

@@ -1,6 +1,6 @@
 //! Derives the active alert conditions from the current state, never from past events.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,15 @@ use super::git_sync::short_commit_id;
 use super::isolation::isolation_condition;
 use super::limited::prolonged_limit_conditions;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
-use super::node_health::{PoolEvaluation, PoolMember, retain_used_clusters};
+use super::node_health::{EvaluationKey, PoolEvaluation, PoolMember, retain_used_clusters};
+use super::outage_extent::OutageExtents;
 use super::overloaded::{full_node_conditions, missing_load_conditions, overload_conditions};
 use super::overridden::all_overridden_conditions;
 use super::unprobeable::{blocked_canaries_condition, unprobeable_check_conditions};
 use super::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use super::{
-    AffectedCluster, AffectedRegion, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
+    AffectedCluster, AffectedRegion, AffectedSite, AlertCondition, AlertKey, AlertKind, AlertLabel,
+    sanitize_line,
 };
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
@@ -30,7 +32,7 @@ use crate::observability::alert::text::outage::{
 };
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{CheckId, Cluster, ClusterId, Inventory, IpFamily};
+use crate::topology::cluster::{CheckId, ClusterId, Inventory, IpFamily};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseBuildDate {
@@ -96,10 +98,7 @@ pub fn evaluate_health(
     let analyzer = ViewerImpactAnalyzer::new(snapshot);
 
     let mut conditions = Vec::new();
-    let outages: BTreeMap<_, _> = pools
-        .iter()
-        .filter_map(|pool| Some((pool.key(), detect_cluster_outage(snapshot, pool, &analyzer)?)))
-        .collect();
+    let outages = detect_cluster_outages(snapshot, &pools, &analyzer);
     conditions.extend(capacity_shortage_condition(snapshot, unix_time));
     conditions.extend(isolation_condition(snapshot, now, unix_time));
 
@@ -278,6 +277,28 @@ struct ClusterOutage {
     since: Option<Instant>,
 }
 
+fn detect_cluster_outages(
+    snapshot: &Snapshot,
+    pools: &[PoolEvaluation<'_>],
+    analyzer: &ViewerImpactAnalyzer<'_>,
+) -> BTreeMap<EvaluationKey, ClusterOutage> {
+    let mut outages: BTreeMap<EvaluationKey, ClusterOutage> = pools
+        .iter()
+        .filter_map(|pool| Some((pool.key(), detect_cluster_outage(snapshot, pool, analyzer)?)))
+        .collect();
+
+    let down = outages.iter().filter(|(_, outage)| outage.kind == AlertKind::ClusterDown);
+    let extents = OutageExtents::new(&snapshot.plan, pools, down.map(|(key, _)| *key).collect());
+    for pool in pools {
+        if let Some(outage) = outages.get_mut(&pool.key())
+            && outage.kind == AlertKind::ClusterDown
+        {
+            extents.add_to_facts(pool, &mut outage.facts);
+        }
+    }
+    outages
+}
+
 /// Returns `None` unless the pool is down or has fewer than `min_nodes` up, and that needs an alert.
 fn detect_cluster_outage(
     snapshot: &Snapshot,
@@ -321,6 +342,8 @@ fn detect_cluster_outage(
     let facts = OutageFacts {
         subject: format!("cluster {}", pool.cluster.key),
         is_plural: false,
+        services: None,
+        site: None,
         state,
         node_count: pool.node_count(),
         cause,
@@ -473,6 +496,8 @@ fn all_down_condition(
     let facts = OutageFacts {
         subject,
         is_plural: group.services.len() > 1,
+        services: None,
+        site: None,
         state: OutageState::NoHealthyCluster,
         node_count: 0,
         cause,
@@ -584,26 +609,43 @@ fn describe_probe(spec: &ProbeSpec) -> String {
 
 /// The result is indexed by cluster ID.
 pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
-    let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
+    let mut machines_by_site: HashMap<&str, HashSet<&str>> = HashMap::new();
     for cluster in &inventory.clusters {
-        if let Some(region) = &cluster.region {
-            let (clusters, nodes) = regions.entry(region).or_default();
-            // A cluster that has not registered any dynamic address yet cannot fail.
-            *clusters += usize::from(!cluster.nodes.is_empty());
-            *nodes += cluster.nodes.len();
+        if let Some(site) = cluster.part_of.as_deref() {
+            machines_by_site.entry(site).or_default().extend(cluster.nodes.iter().map(|node| &*node.key));
         }
     }
-    let region = |cluster: &Cluster| {
-        let key = cluster.region.clone()?;
-        let (clusters, nodes) = regions[&*key];
-        Some(AffectedRegion { key, clusters, nodes })
-    };
-    let describe = |cluster: &Cluster| AffectedCluster {
-        cluster: Arc::clone(&cluster.key),
-        nodes: cluster.nodes.len(),
-        region: region(cluster),
-    };
-    inventory.clusters.iter().map(describe).collect()
+
+    let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
+    let mut counted_sites = HashSet::new();
+    for cluster in &inventory.clusters {
+        let Some(region) = cluster.region.as_deref() else { continue };
+        let (sites, machines) = regions.entry(region).or_default();
+        let site: &str = cluster.site_key();
+        if counted_sites.insert(site) {
+            let count = machines_by_site.get(site).map_or(cluster.nodes.len(), HashSet::len);
+            // A cluster that has not registered any dynamic address yet cannot fail.
+            *sites += usize::from(count > 0);
+            *machines += count;
+        }
+    }
+
+    let mut described = Vec::new();
+    for cluster in &inventory.clusters {
+        let site =
+            cluster.part_of.clone().map(|key| AffectedSite { nodes: machines_by_site[&*key].len(), key });
+        let region = cluster.region.clone().map(|key| {
+            let (clusters, nodes) = regions[&*key];
+            AffectedRegion { key, clusters, nodes }
+        });
+        described.push(AffectedCluster {
+            cluster: Arc::clone(&cluster.key),
+            nodes: cluster.nodes.len(),
+            site,
+            region,
+        });
+    }
+    described
 }
 
 fn has_drilled_address(targets: &[TargetState], family: IpFamily) -> bool {

@@ -118,12 +118,14 @@ fn flapping_condition(
     last_outage: &AlertCondition,
     unix_time: Duration,
 ) -> AlertCondition {
+    let services = last_outage.facts.as_ref().and_then(|facts| facts.services.as_ref());
+    let services = services.map(|services| format!(" for {services}")).unwrap_or_default();
     AlertCondition {
         place: last_outage.place.clone(),
         ..AlertCondition::new(
             AlertKey::with_label(AlertKind::ClusterFlapping, AlertLabel::Cluster, Arc::clone(cluster)),
             format!(
-                "cluster {cluster} is flapping: it went down {failure_count} times within 30 minutes, and its \
+                "cluster {cluster} is flapping{services}: it went down {failure_count} times within 30 minutes, and its \
              traffic fails over each time"
             ),
             unix_time,

@@ -88,8 +88,8 @@ fn detect_ambiguous_outage(snapshot: &Snapshot) -> Option<(String, Instant)> {
     };
     let failed: Vec<&TargetState> = down().filter(failed_together).collect();
 
-    let clusters = failed.iter().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
-    let total = known().map(|state| state.target.cluster).collect::<BTreeSet<_>>().len();
+    let clusters = failed.iter().map(|state| state.target.spec.site_key()).collect::<BTreeSet<_>>().len();
+    let total = known().map(|state| state.target.spec.site_key()).collect::<BTreeSet<_>>().len();
     // The last targets are still suspect when most are down, and some clusters may have been down already.
     if clusters < 2 || 2 * clusters <= total || 2 * failed.len() <= known().count() {
         return None;

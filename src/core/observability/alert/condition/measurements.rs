@@ -65,12 +65,12 @@ impl MeasurementMonitor {
 
                 let silence = absence.map_or(age, |absence| absence.time_in_rotation);
                 if stale.is_some() && is_in_rotation && silence > max_age {
-                    stopped.push((measured_until, cluster));
+                    stopped.push((measured_until, site(id)));
                 }
             }
 
-            let for_cluster = stopped.into_iter().min().map(|(measured_until, cluster)| {
-                build_condition(table, &format!(" of cluster {cluster}"), measured_until, max_age, unix_time)
+            let for_cluster = stopped.into_iter().min().map(|(measured_until, site)| {
+                build_condition(table, &format!(" of cluster {site}"), measured_until, max_age, unix_time)
             });
             conditions.extend(stale_table_condition(table, max_age, unix_time).or(for_cluster));
         }

@@ -19,6 +19,7 @@ pub mod masked;
 pub mod measurements;
 pub(super) mod names;
 pub(crate) mod node_health;
+mod outage_extent;
 mod overloaded;
 mod overridden;
 pub mod receiver_failures;
@@ -368,16 +369,32 @@ impl AlertKey {
 pub struct AffectedCluster {
     pub cluster: Arc<str>,
     pub nodes: usize,
+    /// Set if the cluster is a [part](crate::topology::cluster::Cluster::part_of).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<AffectedSite>,
     pub region: Option<AffectedRegion>,
+}
+
+impl AffectedCluster {
+    pub(super) fn site_key(&self) -> &Arc<str> {
+        self.site.as_ref().map_or(&self.cluster, |site| &site.key)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AffectedSite {
+    pub key: Arc<str>,
+    /// The number of machines in all parts.
+    pub nodes: usize,
 }
 
 /// The region of an affected cluster, and its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AffectedRegion {
     pub key: Arc<str>,
-    /// The number of clusters in the region.
+    /// The number of sites in the region.
     pub clusters: usize,
-    /// The number of nodes in these clusters.
+    /// The number of machines in these sites.
     pub nodes: usize,
 }
 

@@ -25,8 +25,14 @@ pub struct OutageFacts {
     /// Such as "cluster sin".
     pub subject: String,
     pub is_plural: bool,
+    /// Such as "service ingest.example.com". Set if the cluster still works for other services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<String>,
+    /// Set if the cluster is down, and services use several parts of its site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<OutageSite>,
     pub state: OutageState,
-    /// The number of nodes in the cluster that have an address of the family.
+    /// The number of nodes in the cluster, or in the site if that is down, that have an address of the family.
     pub node_count: usize,
     /// The most common error, as one line.
     pub cause: Option<String>,
@@ -53,6 +59,18 @@ pub enum OutageState {
     OnlyDrainedNodes,
     OnlyForcedDownNodes,
     TooFewNodes { available: usize, required: usize, unavailable: Vec<Arc<str>> },
+}
+
+/// The [site](crate::topology::cluster::Cluster::part_of) of a part that is down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutageSite {
+    /// Such as "cluster sin", for the part `sin-edge`.
+    pub subject: String,
+    pub part: Arc<str>,
+    /// The number of parts that services use.
+    pub part_count: usize,
+    /// Whether all of those parts are down.
+    pub is_down: bool,
 }
 
 /// The reload with which an outage began, because it changed a health check.
@@ -111,10 +129,14 @@ pub(crate) fn deserialize_known_facts<'de, D: Deserializer<'de>>(
 /// An alert's key, summary and facts.
 pub(crate) type AlertText<'a> = (&'a AlertKey, &'a str, Option<&'a OutageFacts>);
 
+/// The parts whose alerts resolve together, by the subject of their site and by whether they are back.
+type EndedParts<'a> = BTreeMap<(&'a str, bool), BTreeSet<&'a str>>;
+
 /// The alerts that one sentence states.
 struct Outage<'a> {
     /// The key of any of the alerts.
     key: &'a AlertKey,
+    subject: &'a str,
     families: BTreeSet<IpFamily>,
     /// By health check. The name is empty for a service.
     facts: BTreeMap<&'a str, Vec<&'a OutageFacts>>,
@@ -123,20 +145,46 @@ struct Outage<'a> {
 impl OutageFacts {
     pub fn summary(&self, key: &AlertKey) -> String {
         let families = family_of(key).into_iter().collect();
-        Outage { key, families, facts: BTreeMap::from([(check_of(key), vec![self])]) }.describe()
+        let subject = self.choose_subject(&EndedParts::new());
+        Outage { key, subject, families, facts: BTreeMap::from([(check_of(key), vec![self])]) }.describe()
     }
 
     pub(crate) fn is_only_drill(&self) -> bool {
         self.is_drill && self.cause.is_none()
     }
 
+    pub(crate) fn is_site_down(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.is_down)
+    }
+
+    /// Returns whether the cluster or its site is down for only some services or roles.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.services.is_some() || self.site.as_ref().is_some_and(|site| !site.is_down)
+    }
+
+    /// Names the site if the statement is true of all its parts.
+    fn choose_subject(&self, ended_parts: &EndedParts<'_>) -> &str {
+        let Some(site) = &self.site else { return &self.subject };
+        let is_about_site = match self.end {
+            Some(end) => {
+                ended_parts.get(&(&*site.subject, end.is_back)).map_or(0, BTreeSet::len) >= site.part_count
+            }
+            None => site.is_down,
+        };
+        if is_about_site { &site.subject } else { &self.subject }
+    }
+
     /// Alerts share a sentence only if these facts are equal. It lists the others.
-    fn common_part(&self) -> impl Ord + Copy {
+    fn common_part<'a>(&'a self, subject: &'a str) -> impl Ord + Copy {
+        // A resolution names health checks instead of services, and a site's sentence lists the traffic of each part.
+        let services = if self.end.is_none() { self.services.as_deref() } else { None };
+        let traffic = if *subject == *self.subject { self.traffic.as_ref() } else { None };
         (
-            &self.subject,
+            subject,
+            services,
             &self.state,
             self.effect,
-            &self.traffic,
+            traffic,
             &self.reload,
             self.is_drill,
             self.is_only_drill(),
@@ -161,21 +209,25 @@ fn check_of(key: &AlertKey) -> &str {
 /// Returns one sentence for each outage, with the index of its first alert. Checks that fail in different families
 /// remain separate, and an alert without facts keeps its summary.
 pub(crate) fn merge_alerts<'a>(alerts: impl Iterator<Item = AlertText<'a>>) -> Vec<(usize, String)> {
+    let alerts: Vec<AlertText<'a>> = alerts.collect();
+    let ended_parts = find_ended_parts(&alerts);
+
     let mut sentences = Vec::new();
     let mut by_check = BTreeMap::new();
     let mut outages = BTreeMap::new();
-    for (index, (key, summary, facts)) in alerts.enumerate() {
+    for (index, (key, summary, facts)) in alerts.iter().copied().enumerate() {
         let Some(facts) = facts else {
             sentences.push((index, summary.to_owned()));
             continue;
         };
-        let entry = by_check.entry((facts.common_part(), check_of(key)));
-        let (_, _, families, all) = entry.or_insert((index, key, BTreeSet::new(), Vec::new()));
+        let subject = facts.choose_subject(&ended_parts);
+        let entry = by_check.entry((facts.common_part(subject), check_of(key)));
+        let (_, _, _, families, all) = entry.or_insert((index, key, subject, BTreeSet::new(), Vec::new()));
         families.extend(family_of(key));
         all.push(facts);
     }
-    for ((common, check), (index, key, families, facts)) in by_check {
-        let new = (index, Outage { key, families: families.clone(), facts: BTreeMap::new() });
+    for ((common, check), (index, key, subject, families, facts)) in by_check {
+        let new = (index, Outage { key, subject, families: families.clone(), facts: BTreeMap::new() });
         let (first, outage) = outages.entry((common, families)).or_insert(new);
         *first = index.min(*first);
         outage.facts.insert(check, facts);
@@ -183,6 +235,16 @@ pub(crate) fn merge_alerts<'a>(alerts: impl Iterator<Item = AlertText<'a>>) -> V
     sentences.extend(outages.into_values().map(|(index, outage)| (index, outage.describe())));
     sentences.sort_unstable();
     sentences
+}
+
+fn find_ended_parts<'a>(alerts: &[AlertText<'a>]) -> EndedParts<'a> {
+    let mut ended_parts = EndedParts::new();
+    for facts in alerts.iter().filter_map(|(_, _, facts)| *facts) {
+        if let (Some(site), Some(end)) = (&facts.site, facts.end) {
+            ended_parts.entry((&*site.subject, end.is_back)).or_default().insert(&*site.part);
+        }
+    }
+    ended_parts
 }
 
 impl Outage<'_> {
@@ -194,7 +256,7 @@ impl Outage<'_> {
         let Some(common) = self.all_facts().next() else { return String::new() };
         let families = self.families.iter().map(|family| family.name()).collect::<Vec<_>>().join(" and ");
         let drill = if common.is_only_drill() { DRILL_PREFIX } else { "" };
-        let subject = &common.subject;
+        let subject = self.subject;
         let subject_is = format!("{drill}{subject} {}", if common.is_plural { "are" } else { "is" });
 
         if let Some(end) = self.all_facts().filter_map(|facts| facts.end).max_by_key(|end| end.duration) {
@@ -210,7 +272,9 @@ impl Outage<'_> {
         }
 
         let causes = self.describe_causes();
-        let down = |state: &str| format!("{subject_is} down for {families}: {state}{causes}");
+        let services =
+            common.services.as_ref().map(|services| format!("{services} over ")).unwrap_or_default();
+        let down = |state: &str| format!("{subject_is} down for {services}{families}: {state}{causes}");
         let problem = match &common.state {
             OutageState::NoHealthyCluster => down("no healthy nodes in any cluster"),
             OutageState::NoHealthyNode => down(&format!(
@@ -226,20 +290,13 @@ impl Outage<'_> {
             ),
         };
 
-        let traffic = common.traffic.as_ref().map(|OutageTraffic { share, measured }| {
-            let cluster = self.key.label(AlertLabel::Cluster).map_or(&**subject, |cluster| cluster);
-            format!(
-                "{cluster} had {share}{}",
-                measured.as_ref().map(|clause| format!(", {clause}")).unwrap_or_default()
-            )
-        });
         let also_drill =
             (common.is_drill && !common.is_only_drill()).then(|| "a drill is also running".to_owned());
         let reload = common.reload.as_ref().map(OutageReload::describe);
         let needs_hint = reload.is_none() && self.all_facts().all(|facts| facts.has_shared_cause);
         let hint = needs_hint.then(|| SHARED_CAUSE_HINT.to_owned());
 
-        [Some(problem), reload, self.describe_effect(common), traffic, hint, also_drill]
+        [Some(problem), reload, self.describe_effect(common), self.describe_traffic(), hint, also_drill]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -271,8 +328,23 @@ impl Outage<'_> {
         if text.is_empty() { text } else { format!(" ({text})") }
     }
 
+    /// Returns a clause for each cluster whose share is known.
+    fn describe_traffic(&self) -> Option<String> {
+        let cluster: &str = self.key.label(AlertLabel::Cluster).map_or(self.subject, |cluster| &**cluster);
+        let mut clauses: BTreeMap<&str, String> = BTreeMap::new();
+        for facts in self.all_facts() {
+            let Some(OutageTraffic { share, measured }) = &facts.traffic else { continue };
+            let name = facts.site.as_ref().map_or(cluster, |site| &*site.part);
+            let measured = measured.as_ref().map(|clause| format!(", {clause}")).unwrap_or_default();
+            clauses.insert(name, format!("{name} had {share}{measured}"));
+        }
+        clauses.into_values().reduce(|text, clause| format!("{text}; {clause}"))
+    }
+
     fn describe_effect(&self, common: &OutageFacts) -> Option<String> {
-        let is_measured = common.traffic.as_ref().is_some_and(|traffic| traffic.measured.is_some());
+        let is_measured = self
+            .all_facts()
+            .all(|facts| facts.traffic.as_ref().is_some_and(|traffic| traffic.measured.is_some()));
         let text = match common.effect {
             OutageEffect::None => return None,
             OutageEffect::FailedOver | OutageEffect::FailsOverWherePossible if is_measured => return None,
@@ -328,6 +400,8 @@ mod tests {
         parts.prop_map(|(cause, node, destinations)| OutageFacts {
             subject: "cluster sin".into(),
             is_plural: false,
+            services: None,
+            site: None,
             state: node.map_or(OutageState::NoHealthyNode, |node| OutageState::TooFewNodes {
                 available: 1,
                 required: 2,
