@@ -141,6 +141,30 @@ fn every_kind_of_check_and_nameserver_passes_with_chinese_comments_too() {
 }
 
 #[test]
+fn comment_on_roles_shows_settings_that_pass_the_check() {
+    for language in ["en", "zh"] {
+        let dir = tempfile::tempdir().unwrap();
+        let flags = "--cluster sin=192.0.2.11,192.0.2.12 --service play=http,ingest=rtmp";
+        let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --lang {language} {flags}"));
+        assert_eq!(code, 0, "{output}");
+
+        let clusters = read_file(dir.path(), "zones/clusters.toml");
+        let examples: Vec<&str> = clusters.split('`').skip(1).step_by(2).take(3).collect();
+        let [cluster_roles, service_role, node] = examples[..] else { panic!("{clusters}") };
+
+        let clusters = clusters
+            .replace("[cluster.sin]\n", &format!("[cluster.sin]\n{cluster_roles}\n"))
+            .replace("sin-2 = [\"192.0.2.12\"]", &format!("sin-2 = {node}"));
+        let services = read_file(dir.path(), "zones/live.example.com.toml")
+            .replace("check = \"play\"", &format!("check = \"play\"\n{service_role}"))
+            .replace("check = \"ingest\"", "check = \"ingest\"\nrole = \"ingest\"");
+        fs::write(dir.path().join("zones/clusters.toml"), clusters).unwrap();
+        fs::write(dir.path().join("zones/live.example.com.toml"), services).unwrap();
+        assert_check_is_clean(dir.path());
+    }
+}
+
+#[test]
 fn joining_a_fleet_adds_no_finding() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --cluster sin=192.0.2.1"));

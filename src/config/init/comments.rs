@@ -18,6 +18,8 @@ pub(super) struct TemplateComments {
     pub(super) handshake_only: &'static str,
     pub(super) location: &'static str,
     pub(super) probe: &'static str,
+    pub(super) roles: &'static str,
+    pub(super) node_roles: &'static str,
     pub(super) services: &'static str,
     pub(super) ipv6: &'static str,
     pub(super) backup: &'static str,
@@ -47,6 +49,10 @@ pub(super) const ENGLISH: TemplateComments = TemplateComments {
          an `app` setting",
     location: "latitude, longitude",
     probe: "A node's `probe` key sends its health checks to an address other than the one in DNS responses.",
+    roles: "If machines differ, give each cluster `roles = [\"edge\", \"ingest\"]`, and each service one, such as \
+         `role = \"edge\"`.",
+    node_roles: "A node has all roles of its cluster, unless it lists some: \
+         `{ addresses = [\"192.0.2.12\"], roles = [\"edge\"] }`.",
     services: "Services. Each client is routed to the nearest healthy cluster unless a rule applies \
                (docs/routing.md).",
     ipv6: "some clusters lack IPv6: \"off\" disables AAAA answers, and \"far\" uses the nearest cluster that has it",
@@ -72,6 +78,8 @@ pub(super) const CHINESE: TemplateComments = TemplateComments {
     handshake_only: "完成 RTMP 握手即健康，假死即故障；如需检查应用，把这一行换成 `app`",
     location: "纬度, 经度",
     probe: "`probe` 是探测地址，可以与解析返回的地址不同。",
+    roles: "如果机器分工不同，给每个集群加上 `roles = [\"edge\", \"ingest\"]`，再给每个调度域名指定一个角色，如 `role = \"edge\"`。",
+    node_roles: "节点默认具有所在集群的全部角色，也可以单独列出：`{ addresses = [\"192.0.2.12\"], roles = [\"edge\"] }`。",
     services: "调度域名：默认把观众解析到最近的健康集群，也可以配置规则（docs/routing.md）。",
     ipv6: "部分集群没有 IPv6：\"off\" 不返回 AAAA，\"far\" 返回最近的有 IPv6 的集群",
     backup: "备用域名，返回每个客户端的下一个集群，用作备用地址",

@@ -62,6 +62,10 @@ impl InitConfig {
         if self.clusters.iter().flat_map(|cluster| &cluster.nodes).any(|node| node.probe.is_some()) {
             text += &format!("# {}\n", comments.probe);
         }
+        if self.services.len() > 1 {
+            text += &format!("# {}\n# {}\n", comments.roles, comments.node_roles);
+        }
+
         let checks: Vec<String> = self.services.iter().map(|service| self.render_check(service)).collect();
         text += &format!("\n# {}\n{}", comments.check, checks.join("\n"));
         text.extend(self.clusters.iter().map(|cluster| self.render_cluster(cluster)));
