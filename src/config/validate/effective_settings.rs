@@ -121,16 +121,16 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
         add_derived_ttls(settings, zone);
     }
 
-    for service in parts.services().filter(|service| service.answers.follows_weights) {
+    // The digest of 0.7.0 has this entry too.
+    for service in parts.services() {
         let clusters = &parts.policies[usize::from(service.policy.0)].clusters;
         if clusters.iter().any(|id| parts.inventory.cluster(*id).has_unequal_weights())
             && let Some(object) = settings.0.get_mut(&(SettingsSection::Services, service.owner.to_string()))
         {
             let default = Some(service.answers.max_addresses.to_string());
-            object.insert(
-                "answers".into(),
-                Setting { default, ..Setting::new("1 for unequal weights".into()) },
-            );
+            object
+                .entry("answers".into())
+                .or_insert(Setting { default, ..Setting::new("1 for unequal weights".into()) });
         }
     }
 }

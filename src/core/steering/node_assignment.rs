@@ -34,21 +34,19 @@ static QUANTILES: LazyLock<Vec<u64>> = LazyLock::new(|| {
     (1..halves).rev().step_by(2).map(quantile).collect()
 });
 
-/// How many addresses an answer has.
+/// How many addresses an answer has. It has fewer if the weights of the nodes in rotation require it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AnswerSize {
     /// The upper limit; 1..=64.
     pub max_addresses: u8,
-    /// Whether answers are as short as the weights of the nodes in rotation require.
-    pub follows_weights: bool,
-    /// Whether they then have one address, which keeps a resolver's clients on one node.
+    /// Whether a resolver's clients should stay on their node. Unequal weights then allow only one address, and a full node
+    /// stays in answers.
     pub is_sticky: bool,
 }
 
 impl AnswerSize {
-    /// Returns a limit that does not depend on weights.
-    pub const fn fixed(max_addresses: u8) -> AnswerSize {
-        AnswerSize { max_addresses, follows_weights: false, is_sticky: false }
+    pub const fn at_most(max_addresses: u8) -> AnswerSize {
+        AnswerSize { max_addresses, is_sticky: false }
     }
 }
 
@@ -84,7 +82,7 @@ struct PoolMember {
     scaled_weight: u64,
     /// A hash of the address.
     seed: u64,
-    /// The members whose nodes have the same weight as this member's node.
+    /// The members that have the same `scaled_weight`.
     same_weight: MemberSet,
 }
 
@@ -92,19 +90,22 @@ impl NodeAssignment {
     /// Assigns a cluster's addresses in one family. Addresses beyond [`FAMILY_ADDRESSES_MAX`] get no slot.
     pub fn new(cluster: &Cluster, family: IpFamily) -> NodeAssignment {
         let addresses: Vec<_> = cluster.members(family).take(FAMILY_ADDRESSES_MAX).collect();
-        let mut by_weight: HashMap<u32, MemberSet> = HashMap::new();
-        for (index, (node, _)) in addresses.iter().enumerate() {
-            by_weight.entry(node.weight).or_default().insert(index);
+        let mut members = Vec::new();
+        let mut by_weight: HashMap<u64, MemberSet> = HashMap::new();
+        for siblings in addresses.chunk_by(|a, b| a.0.key == b.0.key) {
+            for (node, address) in siblings {
+                let scaled_weight = u64::from(node.weight) * WEIGHT_SCALE / siblings.len() as u64;
+                by_weight.entry(scaled_weight).or_default().insert(members.len());
+                members.push(PoolMember {
+                    scaled_weight,
+                    seed: hash_address(address.ip),
+                    same_weight: MemberSet::EMPTY,
+                });
+            }
         }
-        let by_node = addresses.chunk_by(|a, b| a.0.key == b.0.key);
-        let members = by_node.flat_map(|siblings| {
-            siblings.iter().map(|(node, address)| PoolMember {
-                scaled_weight: u64::from(node.weight) * WEIGHT_SCALE / siblings.len() as u64,
-                seed: hash_address(address.ip),
-                same_weight: by_weight[&node.weight],
-            })
-        });
-        let members: Box<[PoolMember]> = members.collect();
+        members.iter_mut().for_each(|member| member.same_weight = by_weight[&member.scaled_weight]);
+
+        let members: Box<[PoolMember]> = members.into();
         let mut hasher = SipHasher13::new();
         members.hash(&mut hasher);
         NodeAssignment {
@@ -171,10 +172,7 @@ impl NodeAssignment {
 
     /// Returns `None` unless the weights in `up` are unequal, and allow more than one address.
     fn deal_answers(&self, size: AnswerSize, up: MemberSet) -> Option<Vec<MemberSet>> {
-        if !size.follows_weights
-            || size.is_sticky
-            || up.is_subset(self.members[up.iter().next()?].same_weight)
-        {
+        if size.is_sticky || up.is_subset(self.members[up.iter().next()?].same_weight) {
             return None;
         }
 
@@ -204,8 +202,7 @@ impl NodeAssignment {
     /// Returns the number of addresses in an answer, or `None` if it has all members of `up`.
     fn binding_limit(&self, size: AnswerSize, up: MemberSet) -> Option<u8> {
         let first = self.members.get(up.iter().next()?)?;
-        let is_weighted = size.follows_weights && !up.is_subset(first.same_weight);
-        let limit = if is_weighted { 1 } else { size.max_addresses };
+        let limit = if up.is_subset(first.same_weight) { size.max_addresses } else { 1 };
         (up.len() > limit.into()).then_some(limit)
     }
 
@@ -293,8 +290,8 @@ mod tests {
     use crate::topology::cluster::{Node, NodeAddress, NodeOrigin};
     use crate::topology::geo::location::GeoPoint;
 
-    const ONE: AnswerSize = AnswerSize::fixed(1);
-    const WEIGHTED: AnswerSize = AnswerSize { max_addresses: 8, follows_weights: true, is_sticky: false };
+    const ONE: AnswerSize = AnswerSize::at_most(1);
+    const WEIGHTED: AnswerSize = AnswerSize::at_most(8);
 
     /// Builds a cluster from each node's weight and number of IPv4 addresses.
     fn test_cluster(nodes: &[(u32, u8)]) -> Cluster {
@@ -314,6 +311,12 @@ mod tests {
 
     fn assignment_for(nodes: &[(u32, u8)]) -> NodeAssignment {
         NodeAssignment::new(&test_cluster(nodes), IpFamily::V4)
+    }
+
+    /// Nodes and a limit for which answers are not dealt: any nodes with one address in an answer, or equal ones.
+    fn arb_undealt_nodes() -> impl Strategy<Value = (Vec<(u32, u8)>, u8)> {
+        (arb_nodes(), prop_oneof![Just(1), 2..9u8])
+            .prop_map(|(nodes, limit)| if limit == 1 { (nodes, 1) } else { (vec![nodes[0]; nodes.len()], limit) })
     }
 
     fn arb_nodes() -> impl Strategy<Value = Vec<(u32, u8)>> {
@@ -357,9 +360,9 @@ mod tests {
 
         #[test]
         fn listing_a_node_that_is_not_up_changes_no_answer(
-            nodes in arb_nodes(), max_addresses in 1..9u8, follows_weights in any::<bool>(),
+            nodes in arb_nodes(), max_addresses in 1..9u8, is_sticky in any::<bool>(),
         ) {
-            let size = AnswerSize { max_addresses, follows_weights, is_sticky: false };
+            let size = AnswerSize { max_addresses, is_sticky };
             let running = assignment_for(&nodes[..nodes.len() - 1]);
             let listed = assignment_for(&nodes);
             prop_assert!(answers(&running, size, MemberSet::ALL) == answers(&listed, size, running.all));
@@ -367,11 +370,11 @@ mod tests {
 
         #[test]
         fn losing_a_node_moves_only_its_own_clients(
-            nodes in arb_nodes(), up in arb_members(), limit in 1..9u8, gone in any::<prop::sample::Index>(),
+            (nodes, limit) in arb_undealt_nodes(), up in arb_members(), gone in any::<prop::sample::Index>(),
         ) {
             let assignment = assignment_for(&nodes);
             let gone = MemberSet::single(gone.index(assignment.members.len()));
-            let [before, after] = [up, up - gone].map(|up| answers(&assignment, AnswerSize::fixed(limit), up));
+            let [before, after] = [up, up - gone].map(|up| answers(&assignment, AnswerSize::at_most(limit), up));
             for (before, after) in before.into_iter().zip(after) {
                 prop_assert!((before - gone).is_subset(after));
                 prop_assert!(before.intersects(gone) || before == after);
@@ -380,10 +383,10 @@ mod tests {
 
         #[test]
         fn set_has_requested_size_and_only_up_members(
-            nodes in arb_nodes(), up in arb_members(), limit in 1..9u8,
+            (nodes, limit) in arb_undealt_nodes(), up in arb_members(),
         ) {
             let assignment = assignment_for(&nodes);
-            let size = AnswerSize::fixed(limit);
+            let size = AnswerSize::at_most(limit);
             let up = up & assignment.all;
             for (set, node_slot) in answers(&assignment, size, up).into_iter().zip(0..) {
                 prop_assert!(set.is_subset(up));
@@ -420,7 +423,7 @@ mod tests {
         for count in [10, 100, FAMILY_ADDRESSES_MAX] {
             let assignment = assignment_for(&vec![(1, 1); count]);
             for limit in [1, 2, 3, 8, 64] {
-                let answers = answers(&assignment, AnswerSize::fixed(limit), MemberSet::ALL);
+                let answers = answers(&assignment, AnswerSize::at_most(limit), MemberSet::ALL);
                 let tolerance = if count == 10 { 0.15 } else { 0.65 };
                 for member in 0..count {
                     let ratio = client_share(&answers, MemberSet::single(member)) * count as f64;
@@ -430,6 +433,14 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn node_with_two_addresses_gets_its_own_share() {
+        let answers = answers(&assignment_for(&[(1, 2), (1, 1), (1, 1)]), WEIGHTED, MemberSet::ALL);
+        for (members, share) in [(0b0001, 1.0 / 6.0), (0b0010, 1.0 / 6.0), (0b0100, 1.0 / 3.0)] {
+            assert!((client_share(&answers, from_bits(members)) - share).abs() < 0.01, "{members:b}");
         }
     }
 
@@ -461,7 +472,7 @@ mod tests {
             let assignment = assignment_for(&nodes);
             let weighted = answers(&assignment, WEIGHTED, MemberSet::ALL);
             if nodes.iter().all(|node| node.0 == largest) {
-                assert_eq!(weighted, answers(&assignment, AnswerSize::fixed(8), MemberSet::ALL));
+                assert_eq!(weighted, answers(&assignment, AnswerSize::at_most(8), MemberSet::ALL));
                 continue;
             }
 
@@ -498,7 +509,7 @@ mod tests {
     #[test]
     fn a_pool_that_fits_in_an_answer_needs_no_tables() {
         let assignment = assignment_for(&[(1, 1); 8]);
-        let table = assignment.build_slot_table(AnswerSize::fixed(8), |_| MemberSet::ALL);
+        let table = assignment.build_slot_table(AnswerSize::at_most(8), |_| MemberSet::ALL);
         assert_eq!(table, SlotTable { set_indices: Box::default(), sets: vec![from_bits(0xff)] });
         assert!(assignment.orders.get().is_none());
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
+use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::validate::DefinitionSpans;
 use steerdns_core::authority::plan::{ClientMapping, Plan, PoolKind};
 use steerdns_core::authority::snapshot::Snapshot;
@@ -202,9 +202,6 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
             continue;
         }
         let node_spans = spans.nodes.get(usize::from(id.0)).map_or(&[][..], Vec::as_slice);
-        diagnostics.extend(kinds.iter().find_map(|kind| {
-            note_diluted_weights(cluster, &plan.pool_kinds[usize::from(*kind)], node_spans)
-        }));
 
         let find_unused_nodes = |kind: &u16| {
             let sets = &plan.serve_all[usize::from(id.0)][usize::from(*kind)];
@@ -244,44 +241,9 @@ fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec
         let diagnostic = Diagnostic::warning(node_span.clone(), message);
         diagnostics.push(match min_weight {
             Some(weight) => diagnostic.with_hint(format!("increase the weight to at least {weight}")),
-            None => {
-                diagnostic.with_hint("increase the service's `answers` to return more nodes to each client")
-            }
+            None => diagnostic.with_hint("decrease the weights of the other nodes"),
         });
     }
-}
-
-/// Returns a note if answers are too long for a node to get the share of clients that its weight requests.
-/// Clients spread evenly over an answer, so each of its n addresses gets at most 1/n of them.
-fn note_diluted_weights(cluster: &Cluster, kind: &PoolKind, node_spans: &[SourceSpan]) -> Option<Diagnostic> {
-    let count_addresses = |node: &Node| {
-        node.addresses.iter().filter(|address| IpFamily::from_address(address.ip) == kind.family).count()
-    };
-    let nodes = || cluster.nodes.iter().filter(|node| count_addresses(node) > 0);
-    let weights = || nodes().map(|node| node.weight);
-    if kind.answers.follows_weights || weights().min() == weights().max() {
-        return None;
-    }
-    let answer_len = nodes().map(count_addresses).sum::<usize>().min(kind.answers.max_addresses.into());
-    let total_weight = f64::from(weights().sum::<u32>());
-    cluster.nodes.iter().zip(node_spans).find_map(|(node, span)| {
-        let wanted = f64::from(node.weight) / total_weight;
-        let possible = count_addresses(node) as f64 / answer_len as f64;
-        (possible > 0.0 && wanted > possible).then(|| {
-            let message = format!(
-                "the weight of node `{}` requests {:.0}% of the clients of cluster `{}`, but the node gets at \
-                 most {:.0}% because each answer has {answer_len} addresses",
-                node.key,
-                100.0 * wanted,
-                cluster.key,
-                100.0 * possible
-            );
-            Diagnostic::note(span.clone(), message).with_hint(
-                "set `answers = 1` on the services that use this cluster; clients then have no second \
-                 address to fall back to",
-            )
-        })
-    })
 }
 
 /// Returns the lowest weight with which `node` would appear in some answer, or `None` if no weight is enough.

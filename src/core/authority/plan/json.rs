@@ -66,6 +66,7 @@ impl Plan {
             "check": self.check_name(*check),
             "ttl_s": ttl_secs,
             "answers": answers.max_addresses,
+            "answers_follow_weights": true,
             "spread_answers": spread_answers,
             "all_down": match all_down {
                 AllDownAction::ServeAll => json!("serve-all"),
@@ -81,9 +82,6 @@ impl Plan {
         });
         if let Some(backup) = backup {
             json["backup"] = backup.to_string().into();
-        }
-        if answers.follows_weights {
-            json["answers_follow_weights"] = true.into();
         }
         json
     }

@@ -134,7 +134,7 @@ impl RouteBuilder<'_> {
         let spec = map_spec_for_service(service, family, self.policies, self.inventory)?;
         let Service { check, answers, spread_answers, failback, .. } = *service;
         // A response with several clusters has the best node of each.
-        let answers = if spread_answers > 1 { AnswerSize::fixed(1) } else { answers };
+        let answers = if spread_answers > 1 { AnswerSize { max_addresses: 1, ..answers } } else { answers };
         let kind = PoolKind { check, answers, family, failback };
         let clusters = &self.policies[usize::from(service.policy.0)].clusters;
         let (role, answer) = match (has_external_target(clusters, service.all_down, self.inventory), family) {
