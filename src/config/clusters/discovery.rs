@@ -12,7 +12,7 @@ use crate::text::url::{HttpUrl, is_loopback_host};
 use crate::text::values::take_resolvers;
 use steerdns_core::base::text::format_count;
 use steerdns_core::dns::wire::name::Name;
-use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, IpFamily};
+use steerdns_core::topology::cluster::{FAMILY_ADDRESSES_MAX, IpFamily, MinNodes};
 use steerdns_core::topology::discovery::{DiscoveryEndpoint, DiscoverySource, NodeDiscovery};
 use steerdns_core::topology::geo::location::Prefix;
 
@@ -65,7 +65,7 @@ pub(super) fn parse_discovery(value: &ConfigValue<'_>) -> Option<RawDiscovery> {
 pub(super) fn validate_nodes_max(
     discovery: &RawDiscovery,
     nodes: &[RawNode],
-    min_nodes: &SpannedValue<u16>,
+    min_nodes: &SpannedValue<MinNodes>,
     diagnostics: &DiagnosticSink,
 ) {
     let max = discovery.settings.nodes_max;
@@ -87,10 +87,10 @@ pub(super) fn validate_nodes_max(
 
         let has_family = |node: &&RawNode| node.node.addresses.iter().any(|address| is_in_family(address.ip));
         let most = nodes.iter().filter(has_family).count() + if is_listed { max } else { 0 };
-        if (1..usize::from(min_nodes.value)).contains(&most) {
+        if (1..usize::from(min_nodes.value.count)).contains(&most) {
             let message = format!(
                 "`min_nodes` is {}, but the cluster can have at most {} with an {} address",
-                min_nodes.value,
+                min_nodes.value.count,
                 format_count(most, "node"),
                 family.name()
             );

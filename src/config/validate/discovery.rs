@@ -94,8 +94,8 @@ fn add_placeholder_nodes(cluster: &mut Cluster, discovery: &NodeDiscovery) {
         let mut networks = discovery.networks.iter().map(|network| network.address());
         let Some(first) = networks.find(|ip| is_in_family(*ip)) else { continue };
         let has_family = |node: &&Node| node.addresses.iter().any(|address| is_in_family(address.ip));
-        let missing =
-            usize::from(cluster.min_nodes).saturating_sub(cluster.nodes.iter().filter(has_family).count());
+        let missing = usize::from(cluster.min_nodes.count)
+            .saturating_sub(cluster.nodes.iter().filter(has_family).count());
         let addresses = (0..=u16::MAX).map(|offset| match first {
             IpAddr::V4(v4) => IpAddr::V4(u32::from(v4).wrapping_add(offset.into()).into()),
             IpAddr::V6(v6) => IpAddr::V6(u128::from(v6).wrapping_add(offset.into()).into()),

@@ -29,7 +29,7 @@ use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::steering::rules::{Policy, PolicyId, RuleOrder};
 use steerdns_core::steering::service::Service;
 use steerdns_core::topology::cluster::{
-    CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, Node, NodeAddress, placeholder_address,
+    CLUSTERS_MAX, Cluster, ClusterId, Inventory, IpFamily, MinNodes, Node, NodeAddress, placeholder_address,
 };
 
 /// The key of the placeholder node that represents a cluster's dynamic addresses until the server knows them.
@@ -341,7 +341,7 @@ fn add_writer_cluster(
         return None;
     }
     let key = unique_twin_key(&cluster.key, name, inventory);
-    inventory.clusters.push(Cluster { key, min_nodes: 1, ..cluster });
+    inventory.clusters.push(Cluster { key, min_nodes: MinNodes::default(), ..cluster });
     Some(ClusterId(inventory.clusters.len() as u16 - 1))
 }
 

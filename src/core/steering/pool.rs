@@ -10,7 +10,7 @@ use super::choose::{PoolAvailability, PoolStatus};
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
 use super::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
-use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, OverrideMasks};
+use crate::topology::cluster::{Cluster, FAMILY_ADDRESSES_MAX, IpFamily, MinNodes, OverrideMasks};
 use crate::topology::member_set::MemberSet;
 
 /// The members of a pool, grouped by health check result.
@@ -61,6 +61,10 @@ impl MemberMasks {
 pub struct PoolHealth {
     /// The index in the cluster of each member's node. The members of a node are consecutive.
     pub nodes: Vec<u16>,
+    /// The weight of each member's node.
+    pub weights: Vec<u32>,
+    /// The members from an inventory that are starting or expected to stop. The pool does not lack their weight.
+    pub(crate) transient: MemberSet,
     pub check_results: MemberMasks,
     pub overrides: OverrideMasks,
     /// The overrides after each change that cached answers could outlive, earliest first.
@@ -71,7 +75,7 @@ pub struct PoolHealth {
     pub(crate) bounds: SlotBounds,
     /// The suspect members, each with the time at which its verdict is due.
     pub suspects: Vec<(usize, Instant)>,
-    pub min_nodes: u16,
+    pub min_nodes: MinNodes,
     /// Whether the members belong to dynamic names, each of which uses only some.
     pub(crate) is_dynamic: bool,
     /// When the pool failed, if it requires manual failback.
@@ -89,7 +93,7 @@ pub(crate) struct PoolMemberHealth {
     /// that uses the whole pool keeps the pool's clients meanwhile.
     slow_start: Option<(u8, usize)>,
     bounds: SlotBounds,
-    min_nodes: u16,
+    min_nodes: MinNodes,
     failed_at: Option<Instant>,
 }
 
@@ -146,8 +150,10 @@ impl PoolHealth {
                 node.addresses.iter().filter(move |address| IpFamily::from_address(address.ip) == family);
             addresses.map(move |_| index)
         });
+        let nodes: Vec<u16> = nodes.take(FAMILY_ADDRESSES_MAX).collect();
         PoolHealth {
-            nodes: nodes.take(FAMILY_ADDRESSES_MAX).collect(),
+            weights: nodes.iter().map(|node| cluster.nodes[usize::from(*node)].weight).collect(),
+            nodes,
             check_results: MemberMasks { up: MemberSet::ALL, ..MemberMasks::default() },
             overrides,
             min_nodes: cluster.min_nodes,
@@ -157,7 +163,7 @@ impl PoolHealth {
     }
 
     pub(crate) fn state_for_all_members(&self) -> PoolState {
-        self.compute_state(&self.overrides, MemberSet::ALL, self.min_nodes.into())
+        self.compute_state(&self.overrides, MemberSet::ALL, self.min_nodes.count.into())
     }
 
     /// Returns the state for a dynamic name with the `selected` members.
@@ -189,7 +195,36 @@ impl PoolHealth {
 
     /// Returns `min_nodes`, capped at the number of nodes that have the `selected` members.
     fn required_nodes(&self, selected: MemberSet) -> usize {
-        self.count_nodes(selected).min(self.min_nodes.into())
+        self.count_nodes(selected).min(self.min_nodes.count.into())
+    }
+
+    /// Returns whether `members` are enough for a service that uses the whole pool.
+    pub(crate) fn meets_minimum(&self, members: MemberSet) -> bool {
+        self.meets_minimum_of(members, MemberSet::ALL, self.min_nodes.count.into())
+    }
+
+    /// Returns whether `members` are on at least `min_nodes` nodes, and have enough of the weight of the `selected` members.
+    fn meets_minimum_of(&self, members: MemberSet, selected: MemberSet, min_nodes: usize) -> bool {
+        self.count_nodes(members) >= min_nodes.max(1) && self.has_min_weight(members, selected)
+    }
+
+    /// A node that has not been probed yet is not known to be missing.
+    fn has_min_weight(&self, members: MemberSet, selected: MemberSet) -> bool {
+        let expected = selected & MemberSet::first_n(self.nodes.len());
+        let missing = expected - members - self.transient - self.check_results.unknown;
+        missing.is_empty()
+            || 100.0 * self.sum_weights(members)
+                >= self.min_nodes.weight_percent * self.sum_weights(members | missing)
+    }
+
+    /// Counts each node once.
+    fn sum_weights(&self, members: MemberSet) -> f64 {
+        let mut last = None;
+        let weights = members.iter().map_while(|member| self.nodes.get(member).zip(self.weights.get(member)));
+        weights
+            .filter(|(node, _)| last.replace(*node) != Some(*node))
+            .map(|(_, weight)| f64::from(*weight))
+            .sum()
     }
 
     /// Only the `selected` members count, and at least `min_nodes` of their nodes must be up for the pool to
@@ -205,7 +240,7 @@ impl PoolHealth {
         // Capacity takes precedence over hold-down: if fewer than half of the nodes, or fewer than
         // `min_nodes`, would be left, nodes in hold-down stay in rotation.
         let needed = self.count_nodes(admitted).div_ceil(2).max(min_nodes);
-        let is_below_needed = self.count_nodes(without_draining(healthy)) < needed;
+        let is_below_needed = !self.meets_minimum_of(without_draining(healthy), selected, needed);
         let held_down = match is_below_needed {
             true => results.held_down,
             // A client limit assumes all nodes, whose hold-downs end at different times.
@@ -222,7 +257,7 @@ impl PoolHealth {
         let regionally_up = results.regionally_up & admitted;
         let unknown = results.unknown & admitted;
         let (status, answering) = if !up.is_empty() {
-            let has_enough_nodes = self.count_nodes(accepting) >= min_nodes.max(1);
+            let has_enough_nodes = self.meets_minimum_of(accepting, selected, min_nodes);
             (if has_enough_nodes { PoolStatus::Up } else { PoolStatus::BelowMinNodes }, up)
         } else if !regionally_up.is_empty() {
             (PoolStatus::BelowMinNodes, regionally_up)
@@ -270,7 +305,11 @@ impl PoolHealth {
         // All nodes regain their slots in the same order. In a rolling restart, most slots would have only the node that
         // stops next.
         let is_minority = 2 * self.count_nodes(remaining) < self.count_nodes(state.answering);
-        if is_minority { state.answering } else { remaining }
+        if is_minority || !self.has_min_weight(remaining, state.answering) {
+            state.answering
+        } else {
+            remaining
+        }
     }
 
     /// Returns in how many slots `member` gets new clients: none if it accepts none, some during slow start,
@@ -290,7 +329,7 @@ impl PoolHealth {
     /// Like [`PoolHealth::ttl_cap_for_members`], for a service that uses all members.
     pub(crate) fn ttl_cap_for_all_members(&self, answer: MemberSet) -> Option<TtlCap> {
         self.compute_ttl_cap(answer, |overrides| {
-            self.compute_state(overrides, MemberSet::ALL, self.min_nodes.into())
+            self.compute_state(overrides, MemberSet::ALL, self.min_nodes.count.into())
         })
     }
 
@@ -346,6 +385,8 @@ impl PoolHealth {
             min_nodes,
             failed_at,
             is_dynamic: _,
+            weights: _,
+            transient: _,
             slow_starts: _,
             upcoming: _,
             suspects: _,
@@ -391,7 +432,7 @@ impl PoolHealth {
         }
     }
 
-    /// Counts the slots that at least `min_nodes` nodes with an address in `up` have regained in their slow
+    /// Counts the slots that enough of the nodes with an address in `up` have regained in their slow
     /// start, or never lost.
     fn regained_slot_count(&self, up: MemberSet, min_nodes: usize) -> u8 {
         let slow = || self.slow_starts.iter().filter(|(member, _)| up.contains(*member));
@@ -404,7 +445,7 @@ impl PoolHealth {
         let max_slots = slow().map(|(_, slots)| *slots).max().unwrap_or(INITIAL_SLOTS);
         let is_open = |slot: &u8| {
             (is_any_steady || SlowStart::is_slot_regained(*slot, max_slots))
-                && (min_nodes <= 1 || self.count_nodes(self.filter_by_slow_start(up, *slot)) >= min_nodes)
+                && self.meets_minimum_of(self.filter_by_slow_start(up, *slot), up, min_nodes)
         };
         (0..SLOTS).filter(is_open).count() as u8
     }

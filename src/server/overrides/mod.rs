@@ -31,7 +31,7 @@ use steerdns_core::health::overrides::{
 };
 use steerdns_core::observability::path_text::describe_troubled_path;
 use steerdns_core::steering::rules::PathTrouble;
-use steerdns_core::topology::cluster::{ClusterId, Inventory, OverrideKind};
+use steerdns_core::topology::cluster::{ClusterId, Inventory, MinNodes, OverrideKind};
 use steerdns_core::topology::machines::count_machines;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::OverrideRequest;
@@ -423,7 +423,10 @@ fn describe_shortfalls(
     for id in below_minimum {
         let cluster = plan.inventory.cluster(id);
         let key = &cluster.key;
-        let min_nodes = cluster.min_nodes;
+        let min_nodes = match cluster.min_nodes {
+            MinNodes { count: 1, weight_percent } => format!("{weight_percent}% of its weight"),
+            MinNodes { count, .. } => count.to_string(),
+        };
         let _ = write!(
             warnings,
             "\n{key} falls below `min_nodes` ({min_nodes}), so its clients move to other clusters"

@@ -321,19 +321,16 @@ fn detect_cluster_outage(
         PoolStatus::BelowMinNodes => {
             let nodes = pool.unavailable_nodes();
             let total = pool.node_count();
-            let required = usize::from(pool.cluster.min_nodes);
+            let required = usize::from(pool.cluster.min_nodes.count);
             let unavailable = nodes.iter().map(|(_, node)| Arc::clone(&node.key)).collect();
             let state = OutageState::TooFewNodes {
                 available: total.saturating_sub(nodes.len()),
                 required,
                 unavailable,
             };
-            // Losing this node left too few.
-            (
-                AlertKind::ClusterShort,
-                state,
-                nodes.get(total.saturating_sub(required)).and_then(|(since, _)| *since),
-            )
+            // Losing this node left too few, or too little weight.
+            let decisive = nodes.get(total.saturating_sub(required)).or(nodes.last());
+            (AlertKind::ClusterShort, state, decisive.and_then(|(since, _)| *since))
         }
     };
 

@@ -186,7 +186,7 @@ impl<'s> PoolEvaluation<'s> {
     /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
     pub(super) fn is_scaling_up(&self) -> bool {
         !self.starting.is_empty()
-            && self.node_count() < usize::from(self.cluster.min_nodes)
+            && self.node_count() < usize::from(self.cluster.min_nodes.count)
             && self.unavailable_nodes().is_empty()
     }
 

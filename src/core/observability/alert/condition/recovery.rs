@@ -66,7 +66,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             && pool.status == PoolStatus::Up
             && !pool.is_failback_pending
             && (!is_forced_up
-                || count_healthy_nodes(pool) >= usize::from(cluster.min_nodes).min(pool.node_count()))
+                || count_healthy_nodes(pool) >= usize::from(cluster.min_nodes.count).min(pool.node_count()))
     })
 }
 

@@ -284,8 +284,13 @@ impl Outage<'_> {
             OutageState::OnlyDrainedNodes => down("only drained nodes are healthy"),
             OutageState::OnlyForcedDownNodes => down("only nodes that are forced down are healthy"),
             OutageState::TooFewNodes { available, required, unavailable } => format!(
-                "{drill}{subject} has too few healthy nodes for {families}: {available} available, {required} \
-                 required{causes}; unavailable nodes: {}",
+                "{drill}{subject} has too few healthy nodes for {families}: {available} available, {}{causes}; \
+                 unavailable nodes: {}",
+                if available < required {
+                    format!("{required} required")
+                } else {
+                    "with too little weight".into()
+                },
                 if unavailable.is_empty() { "none".into() } else { unavailable.join(", ") }
             ),
         };
