@@ -265,6 +265,7 @@ impl ProbeSimulation {
                 check: check.clone(),
                 named_host: None,
                 site: None,
+                full_load: None,
             })
         });
         let specs: Vec<_> = specs.collect();

@@ -44,6 +44,7 @@ fn probe_spec(kind: CheckKind, addr: SocketAddr) -> ProbeSpec {
         check: Arc::new(health_check(kind, addr.port())),
         named_host: None,
         site: None,
+        full_load: None,
     }
 }
 
@@ -682,6 +683,7 @@ fn build_targets(kinds: &[(CheckKind, SocketAddr)]) -> Vec<ProbeTarget> {
             check: Arc::new(check),
             named_host: None,
             site: None,
+            full_load: None,
         });
         ProbeTarget {
             cluster: ClusterId(0),
@@ -723,8 +725,12 @@ async fn reload_keeps_verdicts_and_probes_new_targets() {
 #[tokio::test]
 async fn slow_body_yields_its_load_without_delaying_the_probe() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let load =
-        LoadSource { metric: LoadMetric::Json("/x".into()), max: 4.0, is_rate: false, client_baseline: None };
+    let load = LoadSource {
+        metric: LoadMetric::Json("/x".into()),
+        max: Some(4.0),
+        is_rate: false,
+        client_baseline: None,
+    };
     let kind = CheckKind::Http(HttpCheck { load: Some(load), ..crate::support::web::default_http_check() });
     let mut targets = build_targets(&[(kind, listener.local_addr().unwrap())]);
     Arc::make_mut(&mut Arc::make_mut(&mut targets[0].spec).check).timeout = 2 * TEST_TIMEOUT;

@@ -40,7 +40,7 @@ pub fn probe_spec(kind: CheckKind, probe_addr: SocketAddr) -> ProbeSpec {
     let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, probe_addr.port()) };
     let address = "192.0.2.11".parse().unwrap();
     let key = TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
-    ProbeSpec { key, probe_addr, check: Arc::new(check), named_host: None, site: None }
+    ProbeSpec { key, probe_addr, check: Arc::new(check), named_host: None, site: None, full_load: None }
 }
 
 /// Runs one probe, and returns its result as text together with its details. Panics if the probe overruns

@@ -36,7 +36,14 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 pub(crate) fn probe_spec(kind: CheckKind, address: SocketAddr) -> ProbeSpec {
     let key = TargetKey { cluster: "sin".into(), node: "n".into(), address: address.ip(), check: "c".into() };
     let check = HealthCheck { timeout: Duration::ZERO, ..HealthCheck::new("c", kind, address.port()) };
-    ProbeSpec { key, probe_addr: address, check: Arc::new(check), named_host: None, site: None }
+    ProbeSpec {
+        key,
+        probe_addr: address,
+        check: Arc::new(check),
+        named_host: None,
+        site: None,
+        full_load: None,
+    }
 }
 
 /// Probes one target and keeps state between probes, as the scheduler does.

@@ -9,7 +9,7 @@ use super::parsed_config::ParsedConfig;
 use crate::clusters::checks::RawCheck;
 use crate::diagnostic::Diagnostic;
 use crate::text::wording::format_value;
-use steerdns_core::health::check::{CheckKind, HealthCheck};
+use steerdns_core::health::check::{CheckKind, CompositeCheck, HealthCheck};
 use steerdns_core::topology::cluster::CheckId;
 
 /// The maximum number of probes in one check. Every verdict iterates over all of them.
@@ -69,6 +69,20 @@ pub(super) fn resolve_checks(
         }
     }
     checks.into_iter().map(Arc::new).collect()
+}
+
+/// Adds a check that the file does not define, unless it has been added before. `key` must not be a valid name.
+pub(super) fn add_composite_check(
+    checks: &mut Vec<Arc<HealthCheck>>,
+    key: &str,
+    composite: CompositeCheck,
+) -> CheckId {
+    let index = checks.iter().position(|check| *check.key == *key).unwrap_or_else(|| {
+        let port = composite.components.last().map_or(0, |last| checks[usize::from(last.0)].port);
+        checks.push(Arc::new(HealthCheck::new(key, CheckKind::Composite(composite), port)));
+        checks.len() - 1
+    });
+    CheckId(index as u16)
 }
 
 /// See [`HealthCheck::node_zones`].

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use super::checks::add_composite_check;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
-use steerdns_core::health::check::{CheckKind, CompositeCheck, HealthCheck, may_serve_browsers};
+use steerdns_core::health::check::{CompositeCheck, HealthCheck, may_serve_browsers};
 use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 
 /// The checks that the services of one zone run on one cluster, each with the shortest TTL of those services.
@@ -26,7 +27,7 @@ pub(super) fn follow_services(
     let by_cluster = collect_service_checks(inventory, policies, services);
 
     for hostname in services.iter_mut().filter(|service| service.raw.is_exposed) {
-        let [id] = list_clusters(hostname, policies)[..] else { continue };
+        let [id] = hostname.clusters(policies)[..] else { continue };
         let Some(service_checks) = by_cluster.get(&(hostname.zone_index, id)) else { continue };
         let cluster_check = inventory.cluster(id).check;
 
@@ -59,7 +60,7 @@ fn collect_service_checks(
 ) -> HashMap<(usize, ClusterId), ServiceChecks> {
     let mut by_cluster: HashMap<_, ServiceChecks> = HashMap::new();
     for service in services.iter().filter(|service| !service.raw.is_exposed) {
-        for id in list_clusters(service, policies) {
+        for id in service.clusters(policies) {
             let Some(check) = service.check.or(inventory.cluster(id).check) else { continue };
             let ttl_secs =
                 by_cluster.entry((service.zone_index, id)).or_default().entry(check).or_insert(u32::MAX);
@@ -69,21 +70,15 @@ fn collect_service_checks(
     by_cluster
 }
 
-fn list_clusters(service: &ResolvedService<'_>, policies: &PolicyTable<'_>) -> Vec<ClusterId> {
-    let listed: &[ClusterId] = service.policy_index.map_or(&[], |index| &policies.all[index].policy.clusters);
-    listed.iter().copied().chain(service.fallback()).collect()
-}
-
-/// Returns the check that [follows](CompositeCheck::is_for_hostname) all of `components`, and adds it if it is new.
+/// Returns the check that [follows](CompositeCheck::is_for_hostname) all of `components`.
 fn combine_checks(components: &BTreeSet<CheckId>, checks: &mut Vec<Arc<HealthCheck>>) -> CheckId {
     let components: Vec<CheckId> = components.iter().copied().take(u8::MAX.into()).collect();
     let keys: Vec<&str> = components.iter().map(|id| &*checks[usize::from(id.0)].key).collect();
     let key = keys.join("+");
 
-    let index = checks.iter().position(|check| *check.key == key).unwrap_or_else(|| {
-        let composite = CompositeCheck { min_up: components.len() as u8, components, is_for_hostname: true };
-        checks.push(Arc::new(HealthCheck::new(&key, CheckKind::Composite(composite), 0)));
-        checks.len() - 1
-    });
-    CheckId(index as u16)
+    add_composite_check(
+        checks,
+        &key,
+        CompositeCheck { min_up: components.len() as u8, components, is_for_hostname: true },
+    )
 }

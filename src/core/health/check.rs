@@ -260,7 +260,15 @@ impl CheckKind {
 pub fn may_serve_browsers(checks: &[Arc<HealthCheck>], check: CheckId) -> bool {
     const RTMP_PORT: u16 = 1935;
 
-    let supported = leaf_checks(checks, check).into_iter().filter_map(|id| {
+    // An exporter that only supplies the load says nothing about the service's clients.
+    let mut leaves = leaf_checks(checks, check);
+    if leaves.iter().any(|id| !checks[usize::from(id.0)].kind.has_load_source()) {
+        leaves.retain(|id| {
+            !checks[usize::from(id.0)].kind.has_load_source() || fails_without(checks, check, *id)
+        });
+    }
+
+    let supported = leaves.into_iter().filter_map(|id| {
         let check = &checks[usize::from(id.0)];
         match check.kind.properties().clients {
             ServedClients::HttpClients | ServedClients::MaybeBrowsers => Some(true),
@@ -270,6 +278,13 @@ pub fn may_serve_browsers(checks: &[Arc<HealthCheck>], check: CheckId) -> bool {
         }
     });
     supported.reduce(|a, b| a || b).unwrap_or(true)
+}
+
+/// Returns whether `check` is down if only `leaf` fails.
+fn fails_without(checks: &[Arc<HealthCheck>], check: CheckId, leaf: CheckId) -> bool {
+    let CheckKind::Composite(composite) = &checks[usize::from(check.0)].kind else { return check == leaf };
+    let up = composite.components.iter().filter(|component| !fails_without(checks, **component, leaf));
+    up.count() < composite.min_up.into()
 }
 
 /// Returns the checks that send probes for `check`, without duplicates: the check itself or, for a composite

@@ -64,6 +64,7 @@ impl IsolationConfig {
                 check: check.clone(),
                 named_host: None,
                 site: None,
+                full_load: None,
             });
             ProbeTarget {
                 cluster: ClusterId(0),

@@ -5,8 +5,9 @@
 pub struct LoadSource {
     /// The number to read.
     pub metric: LoadMetric,
-    /// The value at full load, above 0. If `is_rate` is set, this is the increase per second.
-    pub max: f64,
+    /// The value at full load, above 0. If `is_rate` is set, this is the increase per second. If `None`,
+    /// each node has [its own](super::target::ProbeSpec::full_load).
+    pub max: Option<f64>,
     /// Whether the number is a counter whose rate of increase is the load; default false.
     pub is_rate: bool,
     /// If the number counts connected clients, its value without any clients, which may include the probe's

@@ -125,7 +125,14 @@ mod tests {
             check: "edge".into(),
         };
         let check = Arc::new(HealthCheck::new("edge", CheckKind::Tcp, 80));
-        ProbeSpec { key, probe_addr: (address, 80).into(), check, named_host: None, site: None }
+        ProbeSpec {
+            key,
+            probe_addr: (address, 80).into(),
+            check,
+            named_host: None,
+            site: None,
+            full_load: None,
+        }
     }
 
     fn assignment(name: &str, members: &[&str], unable: &[&str], spec: &ProbeSpec) -> ProbeAssignment {

@@ -35,6 +35,8 @@ pub struct ProbeSpec {
     pub named_host: Option<Arc<NamedHost>>,
     /// See [`Cluster::part_of`](crate::topology::cluster::Cluster::part_of).
     pub site: Option<Arc<str>>,
+    /// The value at which the node is full, if the check reads a load without `max`.
+    pub full_load: Option<f64>,
 }
 
 /// How to resolve a target that clients reach by name.
@@ -173,6 +175,9 @@ fn build_cluster_targets(
     let mut member_counts = [0u8; 2];
     let mut targets = Vec::new();
     for (node, node_index) in site.nodes.iter().zip(0u16..) {
+        let needs_full_load = health_check.kind.load_source().is_some_and(|source| source.max.is_none());
+        let full_load = if needs_full_load { site.full_load(node) } else { None };
+
         for address in &node.addresses {
             let member = &mut member_counts[usize::from(address.ip.is_ipv6())];
             let key = TargetKey {
@@ -188,6 +193,7 @@ fn build_cluster_targets(
                 check: health_check.clone(),
                 named_host: None,
                 site: site.part_of.clone(),
+                full_load,
             });
 
             let is_discovered = node.origin.is_discovered();

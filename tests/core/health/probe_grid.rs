@@ -20,8 +20,14 @@ fn probe_list(count: u32, now: Instant) -> ProbeList {
         let node = format!("sin-{number}").into();
         let key = TargetKey { cluster: "sin".into(), node, address, check: "edge".into() };
         let probe_addr = SocketAddr::new(address, 80);
-        let spec =
-            Arc::new(ProbeSpec { key, probe_addr, check: Arc::clone(&check), named_host: None, site: None });
+        let spec = Arc::new(ProbeSpec {
+            key,
+            probe_addr,
+            check: Arc::clone(&check),
+            named_host: None,
+            site: None,
+            full_load: None,
+        });
         ProbeListEntry { spec, status: TargetVerdict::unknown(now), is_withdrawn: false }
     };
     ProbeList { targets: (0..count).map(entry).collect(), ..ProbeList::default() }

@@ -113,7 +113,7 @@ fn result_without_load(reason: &str) -> (String, Vec<ProbeDetail>) {
 /// Returns an HTTP check that reads the load from the response body.
 fn load_check(metric: LoadMetric, max: f64, rate: bool) -> CheckKind {
     CheckKind::Http(HttpCheck {
-        load: Some(LoadSource { metric, max, is_rate: rate, client_baseline: None }),
+        load: Some(LoadSource { metric, max: Some(max), is_rate: rate, client_baseline: None }),
         ..default_http_check()
     })
 }
@@ -176,7 +176,7 @@ async fn client_count_is_reported_and_withdrawn_if_it_cannot_be_read() {
     ];
     for (status, body, expected) in cases {
         let metric = LoadMetric::Json("/workers/*/open".into());
-        let load = Some(LoadSource { metric, max: 100.0, is_rate: false, client_baseline: Some(1) });
+        let load = Some(LoadSource { metric, max: Some(100.0), is_rate: false, client_baseline: Some(1) });
         let check = CheckKind::Http(HttpCheck { load, ..default_http_check() });
         let addr = start_web_server(None, move |_| async move { status_response(status, body) }).await;
         let (_, mut details) = TestProber::new(check, addr).probe().await;
@@ -274,7 +274,7 @@ async fn unfinished_body_does_not_fail_a_load_probe() {
 async fn clients_of_all_streams_add_up_to_the_load_and_an_excessive_one_blames_max() {
     for (body, clients) in [("[1150,30,20,0]", 1200), ("[]", 0), ("[20000]", 20_000)] {
         let metric = LoadMetric::Json("/*".into());
-        let load = Some(LoadSource { metric, max: 1000.0, is_rate: false, client_baseline: Some(0) });
+        let load = Some(LoadSource { metric, max: Some(1000.0), is_rate: false, client_baseline: Some(0) });
         let check = CheckKind::Http(HttpCheck { load, ..default_http_check() });
         let addr = start_web_server(None, move |_| async move { ok_response(body) }).await;
 

@@ -90,7 +90,7 @@ pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> 
 
     let json = table.take("json");
     let prometheus = table.take("prometheus");
-    let max = table.take_required("max").and_then(|value| value.parse_number());
+    let max = table.take("max").map(|value| value.parse_number());
     let rate = table.take_bool("rate");
     let client_baseline = take_client_baseline(&mut table);
 
@@ -129,7 +129,11 @@ pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> 
         }
     };
     table.finish();
-    Some(LoadSource { metric: metric?, max: max?, is_rate: rate, client_baseline })
+    let max = match max {
+        Some(max) => Some(max?),
+        None => None,
+    };
+    Some(LoadSource { metric: metric?, max, is_rate: rate, client_baseline })
 }
 
 /// With `clients = true`, returns `baseline`, the client count that an idle node reports.

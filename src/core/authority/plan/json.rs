@@ -165,6 +165,7 @@ impl Plan {
             target,
             region,
             capacity,
+            has_link_speed,
             is_elastic: _,
             capacity_per_node,
             check,
@@ -196,6 +197,9 @@ impl Plan {
             "override": static_override.as_ref().map(override_to_json),
             "nodes": nodes.iter().map(|node| node_to_json(node, !cluster.is_external())).collect::<Vec<_>>(),
         });
+        if *has_link_speed {
+            json["capacity_unit"] = "Mbit/s".into();
+        }
         if let Some(discovery) = discovery {
             json["inventory"] = discovery_to_json(discovery);
         }

@@ -2,6 +2,7 @@
 //! instead of listing kinds, so a new kind does not compile until it is described here.
 
 use super::{CheckKind, DnsCheckTransport};
+use crate::health::load_source::LoadSource;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckProperties {
@@ -159,11 +160,20 @@ impl CheckKind {
 
     /// Returns whether every successful probe should read a load. Scripts and agents need not report one.
     pub fn has_load_source(&self) -> bool {
-        matches!(self, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.is_some())
+        self.load_source().is_some()
+    }
+
+    pub fn may_report_load(&self) -> bool {
+        self.has_load_source() || matches!(self, CheckKind::Exec(_) | CheckKind::Agent)
+    }
+
+    pub fn load_source(&self) -> Option<&LoadSource> {
+        let (CheckKind::Http(http) | CheckKind::Https(http, _)) = self else { return None };
+        http.load.as_ref()
     }
 
     pub(crate) fn reads_counter(&self) -> bool {
-        matches!(self, CheckKind::Http(http) | CheckKind::Https(http, _) if http.load.as_ref().is_some_and(|load| load.is_rate))
+        self.load_source().is_some_and(|source| source.is_rate)
     }
 
     pub fn counts_clients(&self) -> bool {

@@ -78,6 +78,7 @@ fn make_spec(target: &str, kind: CheckKind) -> Arc<ProbeSpec> {
         check: Arc::new(check),
         named_host: None,
         site: None,
+        full_load: None,
     })
 }
 

@@ -17,6 +17,7 @@ fn make_spec(node: &str, address: &str, kind: CheckKind, interval_secs: u64) -> 
         check: Arc::new(check),
         named_host: None,
         site: None,
+        full_load: None,
     })
 }
 

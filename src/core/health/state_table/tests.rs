@@ -19,6 +19,7 @@ fn make_target(node: &str, address: &str, member: u8, check: &Arc<HealthCheck>) 
         check: check.clone(),
         named_host: None,
         site: None,
+        full_load: None,
     });
     ProbeTarget { cluster: ClusterId(0), node: 0, member, check: CheckId(0), is_discovered: false, spec }
 }

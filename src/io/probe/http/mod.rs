@@ -82,7 +82,14 @@ async fn probe_with_hyper(
     if let Some(source) = &check.load {
         // The header's load is reported together with the body's, which would otherwise replace it.
         details.retain(|detail| !matches!(detail, ProbeDetail::Load { .. }));
-        let pending = load::PendingLoad::new(source, header_load, body, connection, &probe.deadline);
+        let pending = load::PendingLoad::new(
+            source,
+            probe.spec.full_load,
+            header_load,
+            body,
+            connection,
+            &probe.deadline,
+        );
         *lock_ignore_poison(&probe.pending_load) = Some(Box::new(pending));
     } else if has_declared_end && check.method == HttpMethod::Get && check.json.is_empty() {
         wait_for_body(probe, content_length, body.skip_rest()).await?;

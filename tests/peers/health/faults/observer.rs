@@ -69,6 +69,7 @@ impl ProberObserver {
                 check: check.clone(),
                 named_host: None,
                 site: None,
+                full_load: None,
             });
             ProbeListEntry { spec, status: TargetVerdict::unknown(now), is_withdrawn: false }
         });

@@ -43,7 +43,14 @@ impl TestTarget {
         let address = "192.0.2.11".parse().unwrap();
         let key = TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
         let check = Arc::new(HealthCheck::new("c", CheckKind::Hls(self.check.clone()), 80));
-        let spec = ProbeSpec { key, probe_addr: (address, 80).into(), check, named_host: None, site: None };
+        let spec = ProbeSpec {
+            key,
+            probe_addr: (address, 80).into(),
+            check,
+            named_host: None,
+            site: None,
+            full_load: None,
+        };
         let target = ObservedTarget { spec: &spec, status: self.status };
 
         let start = Instant::now() + Duration::from_secs(100_000);
