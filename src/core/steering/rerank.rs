@@ -167,11 +167,17 @@ pub struct RankAdjustments {
     pub overloads: BTreeMap<Arc<str>, f64>,
     /// The same for each node that stays full although its cluster had spare capacity, by cluster and node key.
     pub full_nodes: BTreeMap<(Arc<str>, Arc<str>), f64>,
+    /// The nodes that get no new clients because they are full, and the rest of their cluster is not. They stay in rotation
+    /// for every other purpose.
+    pub omitted_nodes: OmittedNodes,
     /// The counters that count as unreported, because they read almost nothing next to busy nodes.
     pub implausible_loads: BTreeSet<NodeLoadSource>,
     /// By cluster key.
     pub missing_loads: BTreeMap<Arc<str>, MissingLoad>,
 }
+
+/// Node keys by cluster key. No set is empty.
+pub type OmittedNodes = BTreeMap<Arc<str>, BTreeSet<Arc<str>>>;
 
 /// A source that should report a cluster's load, but has long had none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,6 +188,11 @@ pub struct MissingLoad {
 }
 
 impl RankAdjustments {
+    /// See [`RankAdjustments::omitted_nodes`].
+    pub fn is_node_omitted(&self, cluster: &str, node: &str) -> bool {
+        self.omitted_nodes.get(cluster).is_some_and(|nodes| nodes.contains(node))
+    }
+
     /// Returns `None` if the list is unchanged. `group` is the index of the service group that uses it.
     #[inline]
     pub(crate) fn reranked_list(&self, group: u16, list: u32) -> Option<&RerankedList> {

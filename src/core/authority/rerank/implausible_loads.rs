@@ -17,6 +17,8 @@ use crate::topology::cluster::Cluster;
 const BUSY_LOAD: f64 = 0.25;
 /// The fraction of the typical node's load below which a load is implausible.
 const PLAUSIBLE_FRACTION: f64 = 0.01;
+/// By how much a load must exceed its last peak to show that the node gains clients.
+const RISE_FACTOR: f64 = 1.5;
 /// How long a node may take to get its first clients.
 const FILL_TIME: Duration = Duration::from_secs(60);
 /// A cluster that sheds more of its clients than this may leave a node without any.
@@ -25,10 +27,13 @@ const MAX_SHED_FRACTION: f64 = 0.5;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ImplausibleLoadTracker(HashMap<NodeLoadSource, CounterHistory>);
 
-/// A counter since its node last got its full share of the clients.
 #[derive(Clone, Copy, Debug, Default)]
 struct CounterHistory {
     has_been_plausible: bool,
+    /// Whether the counter has been plausible since its node last got its full share of the clients.
+    has_had_clients: bool,
+    /// The highest load since then.
+    peak_load: f64,
     implausible_time: Duration,
 }
 
@@ -59,6 +64,8 @@ impl ImplausibleLoadTracker {
                     let source = (Arc::clone(&cluster.key), Arc::clone(node), Arc::clone(check));
                     let mut history = previous.remove(&source).unwrap_or_default();
                     if typical.load >= BUSY_LOAD {
+                        let gets_clients =
+                            gets_clients && !snapshot.rank_adjustments.is_node_omitted(&cluster.key, node);
                         history.update(reading, typical, gets_clients, elapsed);
                         if history.implausible_time >= FILL_TIME {
                             implausible.insert(source.clone());
@@ -66,6 +73,24 @@ impl ImplausibleLoadTracker {
                     }
                     self.0.insert(source, history);
                 }
+            }
+        }
+
+        // A node that returns is idle at first, but its counter is still the right one.
+        for (source, history) in previous.into_iter().filter(|(_, history)| history.has_been_plausible) {
+            let (cluster, node, _) = &source;
+            let inventory = &snapshot.plan.inventory;
+            if inventory
+                .find_id(cluster)
+                .is_some_and(|id| inventory.cluster(id).nodes.iter().any(|own| own.key == *node))
+            {
+                self.0.insert(
+                    source,
+                    CounterHistory {
+                        has_been_plausible: history.has_been_plausible,
+                        ..CounterHistory::default()
+                    },
+                );
             }
         }
         implausible
@@ -82,12 +107,22 @@ impl CounterHistory {
     ) {
         // A load above 100% may have the wrong unit.
         let expected = typical.load.min(1.0) * (own.weight / typical.weight).min(1.0);
+        let is_rising = own.load > RISE_FACTOR * self.peak_load;
+        if is_rising {
+            self.peak_load = own.load;
+        }
+
         if own.load >= PLAUSIBLE_FRACTION * expected {
-            *self = CounterHistory { has_been_plausible: true, implausible_time: Duration::ZERO };
+            self.has_been_plausible = true;
+            self.has_had_clients = true;
+            self.implausible_time = Duration::ZERO;
+        } else if own.load > 0.0 && (self.has_been_plausible || is_rising) {
+            // With long sessions, a new or restarted node takes many minutes to fill.
+            self.implausible_time = Duration::ZERO;
         } else if gets_clients {
             // A rate of exactly 0 means that the counter has already missed its usual update.
-            let has_stopped = self.has_been_plausible && own.load == 0.0;
-            self.implausible_time = if has_stopped { FILL_TIME } else { self.implausible_time + elapsed };
+            self.implausible_time =
+                if self.has_had_clients { FILL_TIME } else { self.implausible_time + elapsed };
         }
     }
 }
