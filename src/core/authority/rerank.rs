@@ -5,6 +5,7 @@
 
 mod implausible_loads;
 mod missing_loads;
+mod omitted_nodes;
 mod overloads;
 mod remap;
 pub mod reports;
@@ -213,6 +214,7 @@ impl Reranker {
             shed_shares,
             overloads: overloads.clusters,
             full_nodes: overloads.nodes,
+            omitted_nodes: omitted_nodes::find_omitted_nodes(snapshot, &reports),
             implausible_loads: self.implausible_load_tracker.update(snapshot, &reports, elapsed),
             missing_loads: self.missing_load_tracker.update(snapshot, &reports, elapsed),
             ..reranking

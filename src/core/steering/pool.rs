@@ -312,6 +312,25 @@ impl PoolHealth {
         }
     }
 
+    /// Returns the [eligible members](PoolHealth::eligible_members) without the `omitted` ones. Those were chosen for the
+    /// whole cluster, but this pool may have lost others, and must keep half of its weight.
+    pub(crate) fn members_for_new_clients(
+        &self,
+        state: &PoolState,
+        slot: u8,
+        omitted: MemberSet,
+    ) -> MemberSet {
+        let eligible = self.eligible_members(state, slot);
+        if !eligible.intersects(omitted) {
+            return eligible;
+        }
+
+        // A node in slow start is better than a full one.
+        let keeps_half =
+            |members: &MemberSet| 2.0 * self.sum_weights(*members - omitted) >= self.sum_weights(*members);
+        [eligible, state.answering].into_iter().find(keeps_half).map_or(eligible, |members| members - omitted)
+    }
+
     /// Returns in how many slots `member` gets new clients: none if it accepts none, some during slow start,
     /// and otherwise all.
     pub(crate) fn slot_count(&self, state: &PoolState, member: usize) -> u8 {

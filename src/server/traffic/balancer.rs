@@ -139,6 +139,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             || rerankings.vantage_penalties != last.vantage_penalties
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
+            || rerankings.omitted_nodes != last.omitted_nodes
             || rerankings.shed_shares != last.shed_shares
             || rerankings.implausible_loads != last.implausible_loads
             || rerankings.missing_loads != last.missing_loads

@@ -385,7 +385,7 @@ fn is_in_rotation(snapshot: &Snapshot, cluster: &Arc<str>, address: IpAddr) -> b
     let is_external = snapshot.plan.inventory.cluster(id).is_external();
     let contains_address = |pool: &PoolSnapshot| match is_external {
         true => pool.pool.status == PoolStatus::Up && pool.slots.iter().any(|slots| *slots > 0),
-        false => pool.sets.contains(address),
+        false => pool.sets_in_rotation().contains(address),
     };
     let kinds = snapshot.plan.pool_kinds.iter().zip(&pools.pools);
     kinds

@@ -30,6 +30,8 @@ enum NodePreference {
     InRotation,
     /// The node is in a slow start that has not reached this client.
     SlowStart,
+    /// The node is full, and gets no new clients.
+    Omitted,
     /// The node gets no clients.
     Unavailable,
 }
@@ -144,6 +146,7 @@ impl NodeRanker<'_> {
                 }
                 _ if is_in_answer => NodePreference::InDnsAnswer,
                 0 => NodePreference::Unavailable,
+                _ if pool.omitted.contains(usize::from(*member)) => NodePreference::Omitted,
                 slots if SlowStart::is_slot_regained(slot, slots) => NodePreference::InRotation,
                 _ => NodePreference::SlowStart,
             };

@@ -179,6 +179,8 @@ fn build_content(
     now: Instant,
     unix_secs: u64,
 ) -> Option<(Record, WireRecordList)> {
+    // A node can be omitted several times a minute, which must not change the serial.
+    let snapshot = &snapshot.with_omitted_nodes();
     let (soa, mut records, signer) =
         collect_configured_records(snapshot, all_up, zone_index, now, unix_secs)?;
     let versioned_soa = with_serial(soa.clone(), serial);

@@ -603,7 +603,7 @@ impl<'s> ImpactBaseline<'s> {
     /// Returns the addresses of cluster `id` that are no longer served `after` the failure, as concatenated
     /// bytes.
     fn removed_addresses(&self, route: &ServiceRoute, id: ClusterId, after: &Snapshot) -> Vec<u8> {
-        let [old, new] = [self.before, after].map(|snapshot| &snapshot.pool(id, route).sets);
+        let [old, new] = [self.before, after].map(|snapshot| snapshot.pool(id, route).sets_in_rotation());
         let members = self.before.plan.inventory.cluster(id).members(route.family);
         let removed = members.filter(|(_, address)| old.contains(address.ip) && !new.contains(address.ip));
         removed

@@ -20,6 +20,7 @@ use crate::health::overrides::{Coverage, NodeSelector, OverrideChange, RuntimeOv
 use crate::health::scheduler::IsolationLevel;
 use crate::health::state_table::transfer::{LiveTargetHealth, millis_between};
 use crate::steering::admission::{PoolAdmission, SlotBounds};
+use crate::steering::rerank::OmittedNodes;
 use crate::topology::cluster::{IpFamily, OverrideKind};
 use crate::topology::membership::Memberships;
 
@@ -37,6 +38,8 @@ pub struct LiveState {
     pub failbacks: Vec<LiveFailback>,
     /// How many clients the clusters with admission control accept.
     pub admissions: Vec<LiveAdmission>,
+    /// The full nodes that get no new clients, by cluster.
+    pub full_nodes: OmittedNodes,
     /// The nodes of every cluster that has an inventory.
     pub inventories: Memberships,
     /// For IPv4 and IPv6, whether the server may have lost its own connectivity.
@@ -167,6 +170,7 @@ impl Publisher {
             overrides: overrides.collect(),
             failbacks: failbacks.collect(),
             admissions: admissions.collect(),
+            full_nodes: self.reranking.omitted_nodes.clone(),
             inventories,
             isolated: self.isolated_families(),
             omitted: OmittedState {
@@ -193,6 +197,7 @@ impl Publisher {
         let unmatched =
             publisher.health.import_health(&state.targets, &publisher.plan.settings.vantages, now);
         publisher.has_imported_health = true;
+        Arc::make_mut(&mut publisher.reranking).omitted_nodes = state.full_nodes.clone();
         publisher.warmup_deadline = None;
         publisher.isolation.levels = state
             .isolated

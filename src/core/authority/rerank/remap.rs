@@ -202,6 +202,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         shed_shares: reranking.shed_shares.clone(),
         overloads: reranking.overloads.clone(),
         full_nodes: reranking.full_nodes.clone(),
+        omitted_nodes: reranking.omitted_nodes.clone(),
         implausible_loads: reranking.implausible_loads.clone(),
         missing_loads: reranking.missing_loads.clone(),
         ..remapped
