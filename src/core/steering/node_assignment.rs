@@ -315,8 +315,9 @@ mod tests {
 
     /// Nodes and a limit for which answers are not dealt: any nodes with one address in an answer, or equal ones.
     fn arb_undealt_nodes() -> impl Strategy<Value = (Vec<(u32, u8)>, u8)> {
-        (arb_nodes(), prop_oneof![Just(1), 2..9u8])
-            .prop_map(|(nodes, limit)| if limit == 1 { (nodes, 1) } else { (vec![nodes[0]; nodes.len()], limit) })
+        (arb_nodes(), prop_oneof![Just(1), 2..9u8]).prop_map(|(nodes, limit)| {
+            if limit == 1 { (nodes, 1) } else { (vec![nodes[0]; nodes.len()], limit) }
+        })
     }
 
     fn arb_nodes() -> impl Strategy<Value = Vec<(u32, u8)>> {

@@ -9,6 +9,7 @@ mod lint_ipv6;
 mod lint_location;
 mod master_files;
 mod no_effect;
+mod node_sizes;
 mod roles;
 mod routine_edits;
 pub(crate) mod short_ttl;

@@ -38,7 +38,7 @@ const SERVICES: &str =
 const CLIENTS: [&str; 4] = ["20.1.0.0/24", "20.2.0.0/24", "20.3.0.0/24", "20.4.0.0/24"];
 const GERMANY: &str = CLIENTS[0];
 
-fn config_files(clusters: &str, services: &str) -> MemoryFiles {
+pub(super) fn config_files(clusters: &str, services: &str) -> MemoryFiles {
     let mut files = MemoryFiles::default();
     files.insert(
         "steerdns.toml",
@@ -51,7 +51,7 @@ fn config_files(clusters: &str, services: &str) -> MemoryFiles {
     files
 }
 
-fn start(clusters: &str, services: &str) -> SimServer {
+pub(super) fn start(clusters: &str, services: &str) -> SimServer {
     let mut sim =
         SimServer::start(&config_files(clusters, services)).unwrap_or_else(|error| panic!("{error}"));
     sim.bring_all_up();
@@ -68,7 +68,7 @@ fn resolve(sim: &SimServer, label: &str, rtype: &str, client: &str) -> Vec<Strin
 }
 
 /// Returns the last bytes of the addresses that a client in Germany gets.
-fn hosts(sim: &SimServer, label: &str) -> Vec<u8> {
+pub(super) fn hosts(sim: &SimServer, label: &str) -> Vec<u8> {
     let records = resolve(sim, label, "A", GERMANY);
     let mut hosts: Vec<u8> =
         records.iter().map(|record| record.rsplit('.').next().unwrap().parse().unwrap()).collect();
@@ -76,12 +76,12 @@ fn hosts(sim: &SimServer, label: &str) -> Vec<u8> {
     hosts
 }
 
-fn fail(sim: &mut SimServer, selector: &str, check: &str) {
+pub(super) fn fail(sim: &mut SimServer, selector: &str, check: &str) {
     sim.select_targets(selector, Some(check)).iter().for_each(|target| sim.bring_down(target));
 }
 
 /// Returns the errors and warnings.
-fn problems(clusters: &str, services: &str) -> String {
+pub(super) fn problems(clusters: &str, services: &str) -> String {
     match config_files(clusters, services).load() {
         Ok(loaded) => {
             let warnings =

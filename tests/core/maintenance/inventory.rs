@@ -885,3 +885,24 @@ fn empty_list_keeps_the_nodes_of_clusters_that_share_an_inventory() {
     let origins: Vec<_> = sin_cluster(&sim.snapshot.plan).nodes.iter().map(|node| node.origin).collect();
     assert_eq!(origins, [NodeOrigin::Retained]);
 }
+
+#[test]
+fn scaling_between_one_node_and_twenty_fails_no_client_over() {
+    let mut sim = start_server(&config_files(INVENTORY));
+    list_hosts(&mut sim, 1..=1);
+    pass_checks(&mut sim, 1..=1);
+    sim.advance(DRAIN_TIME);
+    let assert_open = |sim: &SimServer, stage: &str| {
+        let sin = sim.snapshot.plan.inventory.find_id("sin").unwrap();
+        assert_eq!(sim.snapshot.pool(sin, &sim.snapshot.plan.routes[0]).pool.open_slots, u64::MAX, "{stage}");
+    };
+
+    list_hosts(&mut sim, 1..=20);
+    assert_open(&sim, "listed");
+    fail_checks(&mut sim, 2..=20);
+    assert_open(&sim, "booting");
+    pass_checks(&mut sim, 2..=20);
+    assert_open(&sim, "in slow start");
+    list_hosts(&mut sim, 1..=1);
+    assert_open(&sim, "draining");
+}

@@ -4,6 +4,7 @@
 mod bypass;
 mod divided_answers;
 mod failover;
+mod full_nodes;
 mod live_event;
 mod load_reports;
 mod path_trouble;
