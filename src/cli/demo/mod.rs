@@ -341,7 +341,9 @@ fn is_in_rotation(server: &Server, (cluster, node): &MockNodeKey) -> bool {
     let addresses =
         cluster.nodes.iter().filter(|candidate| candidate.key == *node).flat_map(|node| &node.addresses);
     let mut addresses = addresses.map(|address| address.ip);
-    addresses.any(|ip| pools.pools.iter().any(|pool| pool.sets.contains(ip) && pool.pool.open_slots != 0))
+    addresses.any(|ip| {
+        pools.pools.iter().any(|pool| pool.sets_in_rotation().contains(ip) && pool.pool.open_slots != 0)
+    })
 }
 
 fn print_nodes(server: &Server) {

@@ -10,6 +10,7 @@ use crate::cli::support::status_text::{has_problem, rows_by_node, target_row};
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{encode_query, print_stdout, report_failure};
 use steerdns_core::base::text::format_count;
+use steerdns_core::observability::full_nodes::describe_full_nodes;
 use steerdns_core::observability::status::TargetStatus;
 
 const TABLE_HEADER: [&str; 6] = ["node", "address", "check", "status", "duration", "details"];
@@ -59,7 +60,7 @@ impl NodesArgs {
             true => print_stdout(format_node_table(
                 targets.iter().map(|target| target_row(&target.cluster, target)).collect(),
             )),
-            false => print_stdout(format_unhealthy_nodes(&targets)),
+            false => print_stdout(format_unhealthy_nodes(&targets) + format_full_nodes(&targets).as_str()),
         }
     }
 }
@@ -97,4 +98,11 @@ fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
         "{}\n{healthy} not shown; run `steerdns nodes --all` to list all nodes\n",
         format_node_table(rows)
     )
+}
+
+/// Returns one line, or an empty string if no node is full.
+fn format_full_nodes(targets: &[TargetStatus]) -> String {
+    let full = targets.iter().filter(|target| target.is_full);
+    let nodes: BTreeSet<String> = full.map(|target| format!("{}/{}", target.cluster, target.node)).collect();
+    describe_full_nodes(&Vec::from_iter(nodes)).map_or_else(String::new, |notice| notice + "\n")
 }

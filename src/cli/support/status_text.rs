@@ -14,6 +14,7 @@ use steerdns_core::health::verdict_source::VerdictSource;
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
 use steerdns_core::observability::source_text::describe_source;
 use steerdns_core::observability::status::{
     ClusterStatus, InventoryStatus, OverrideStatus, PlayerReportStatus, ServerStatus, TargetStatus,
@@ -178,9 +179,10 @@ pub(crate) fn target_row(cluster: &str, target: &TargetStatus) -> Vec<String> {
         (cause, VerdictSource::OtherFamily) => cause.cloned(),
         _ => source_notice(target).map(String::from),
     };
+    let full = target.is_full.then(|| FULL_NODE_NOTICE.to_owned());
     let load = target.load.map(format_load);
     let clients = target.clients.map(format_client_count);
-    let details: Vec<String> = [problems, source, load, clients].into_iter().flatten().collect();
+    let details: Vec<String> = [problems, source, full, load, clients].into_iter().flatten().collect();
     vec![
         node,
         address.clone(),
@@ -202,6 +204,7 @@ pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
         notes.push("no load reports".to_owned());
     }
     notes.extend(cluster.shedding_notice());
+    notes.extend(cluster.full_nodes_notice());
     notes.extend(cluster.routing_notices());
 
     let other_states = cluster.count_nodes().other_states;

@@ -7,6 +7,7 @@ pub mod event;
 pub mod eviction;
 pub mod expectation;
 pub mod explain;
+pub mod full_nodes;
 pub mod history;
 pub mod legacy;
 pub mod path_text;

@@ -24,6 +24,7 @@ use steerdns_core::observability::alert::display_state::{DisplayState, collect_n
 use steerdns_core::observability::alert::manager::AlertStage;
 use steerdns_core::observability::alert::notification::Alert;
 use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::full_nodes::is_target_full;
 use steerdns_core::observability::path_text::describe_paths_to_cluster;
 use steerdns_core::observability::shares::ClusterShares;
 use steerdns_core::observability::status::{self, ServerStatus};
@@ -326,7 +327,7 @@ fn target_status(
     let key = &state.target.spec.key;
     let load = reports.target_load(key);
     let full_node = (Arc::clone(&key.cluster), Arc::clone(&key.node));
-    let is_full = load.is_some()
+    let stays_full = load.is_some()
         && snapshot.rank_adjustments.full_nodes.contains_key(&full_node)
         && !snapshot.rank_adjustments.overloads.contains_key(&key.cluster);
     let warning = state.health.self_report.warning.as_deref().or(mismatches.warning_for(key));
@@ -337,7 +338,8 @@ fn target_status(
     let warning = warning.or(snapshot.rank_adjustments.implausible_loads.contains(&source).then_some(
         "the load is ignored, because the counter barely rises while the other nodes are busy; check the exporter and its interface",
     ));
-    let warning = warning.or(is_full.then_some("full while other nodes have spare capacity"));
+    let warning =
+        warning.or(stays_full.then_some("its load stays high while other nodes have spare capacity"));
     let local_error =
         state.local.blocking_error().map(|error| format!("cannot be probed: {}", error.message));
 
@@ -364,6 +366,7 @@ fn target_status(
         load: load.map(|load| (100.0 * load).round() / 100.0),
         clients: state.health.self_report.clients,
         drain: state.health.self_report.drain,
+        is_full: is_target_full(snapshot, &state.target),
         warning: local_error.or(warning.map(Into::into)),
         is_starting: state.is_starting,
         is_last_resort: false,

@@ -30,7 +30,12 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["authority::answer", "authority::impact", "authority::rerank"],
             &["authority::content_steering", "authority::export", "authority::publisher"],
             &["authority::update"],
-            &["observability::path_text", "observability::shares", "observability::source_text"],
+            &[
+                "observability::full_nodes",
+                "observability::path_text",
+                "observability::shares",
+                "observability::source_text",
+            ],
             &["observability::alert", "observability::explain"],
             &["observability::event"],
             &["observability::legacy"],

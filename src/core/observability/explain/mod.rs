@@ -25,6 +25,7 @@ use crate::base::text::format_count;
 use crate::dns::wire::edns::ClientSubnet;
 use crate::dns::wire::name::Name;
 use crate::health::quality::PathQualityByFamily;
+use crate::observability::full_nodes::FULL_NODE_NOTICE;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, NoClusterReason};
 use crate::steering::client::{AddressSource, SteeringClient};
 use crate::steering::rank::{ClientRanking, rank_clusters};
@@ -526,6 +527,9 @@ impl fmt::Display for AnswerExplanation {
                 }
                 if node.drains {
                     line += ", draining at the node's request";
+                }
+                if node.is_full {
+                    write!(line, ", {FULL_NODE_NOTICE}")?;
                 }
                 if !node.pinned.is_empty() {
                     write!(line, ", override {}", node.pinned)?;

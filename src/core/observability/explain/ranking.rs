@@ -17,6 +17,7 @@ use crate::health::quorum::{
     ClusterVotes, Quorum, VoteStatus, digest_requests, fingerprint_targets, hash_each_target,
 };
 use crate::health::verdict_source::VerdictSource;
+use crate::observability::full_nodes::is_omitted_from;
 use crate::observability::source_text::describe_source;
 use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
 use crate::steering::distance::DistanceModel;
@@ -49,7 +50,7 @@ pub struct ExplainedCluster {
     pub path_trouble: Option<PathTrouble>,
     /// Why the cluster has this rank; empty if the geolocation sources were not read.
     pub why: String,
-    /// The status of the cluster's pool: `up`, `short` (of nodes), `unknown`, `drained`, `dead` or
+    /// The status of the cluster's pool: `up`, `short` (of nodes or weight), `unknown`, `drained`, `dead` or
     /// `withdrawn`; `absent` if the cluster has not registered the dynamic name.
     #[serde(rename = "standing")]
     pub pool_status: &'static str,
@@ -149,6 +150,9 @@ pub struct ExplainedNode {
     pub held_down_s: Option<u64>,
     /// Whether the node has requested no new clients.
     pub drains: bool,
+    /// Whether the service's answers omit the node because it is [full](crate::observability::full_nodes).
+    #[serde(rename = "full", skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
     /// Whether the node comes from an inventory and is still booting.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
     pub is_starting: bool,
@@ -418,6 +422,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             pinned: active_override.map_or_else(String::new, format_override),
             override_kind: active_override.map(|effective| effective.kind),
             drains: state.health.self_report.drain,
+            is_full: is_omitted_from(pools.pool(route.kind), &state.target),
             is_starting: state.is_starting,
             decided_by: state.source,
             has_local_vote: state.vote.status != VoteStatus::Abstain,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::ranking::describe_path_trouble;
 use super::{AnswerExplanation, ExplainedCluster, ExplainedNode, format_omitted_count};
+use crate::observability::full_nodes::FULL_NODE_NOTICE;
 use crate::topology::cluster::OverrideKind;
 
 // These limits keep a usual response within one datagram.
@@ -88,7 +89,7 @@ impl AnswerExplanation {
         lines
     }
 
-    /// Describes the nodes that fail, drain or have an override.
+    /// Describes the nodes that fail, drain, are full or have an override.
     fn format_node_lines(&self) -> Vec<String> {
         let mut nodes: Vec<_> =
             self.list.iter().flat_map(|entry| entry.nodes.iter().map(move |node| (entry, node))).collect();
@@ -96,9 +97,11 @@ impl AnswerExplanation {
         nodes.retain(|(entry, node)| {
             is_failing(node) || self.is_in_answer(entry) || entry.pool_status == "short"
         });
-        // An override needs only one line, however many checks the address passes.
+        // An override or a full node needs only one line, however many checks the address passes.
         nodes.dedup_by(|(_, next), (_, first)| {
-            next.address == first.address && !is_failing(next) && next.override_kind.is_some()
+            next.address == first.address
+                && !is_failing(next)
+                && (next.override_kind.is_some() || next.is_full)
         });
         // The limit must not hide an override that keeps a failed node in the answer, or failures behind drains.
         nodes.sort_by_key(|(entry, node)| {
@@ -143,6 +146,7 @@ fn format_node(node: &ExplainedNode) -> Option<String> {
         None if node.drains => ", draining at the node's request",
         None => "",
     };
+    let rotation = if node.is_full { format!("{rotation}, {FULL_NODE_NOTICE}") } else { rotation.to_owned() };
     let cause = if node.has_split_vote() { node.format_votes() } else { node.format_cause() };
     if rotation.is_empty() && cause.is_empty() {
         return None;

@@ -290,7 +290,9 @@ impl TargetObservation<'_> {
                 let drained_but_up = health.overrides.drained & health.check_results.up;
                 (health.state_for_all_members().working | drained_but_up).contains(target.member.into())
             }
-            None => target.spec.named_host.is_some() || live.sets.contains(target.spec.key.address),
+            None => {
+                target.spec.named_host.is_some() || live.sets_in_rotation().contains(target.spec.key.address)
+            }
         }
     }
 

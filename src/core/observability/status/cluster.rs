@@ -1,6 +1,6 @@
 //! The status of clusters, their nodes, and the nodes' addresses in `/status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use crate::health::quality::PathQuality;
 use crate::health::record::HealthSummary;
 use crate::health::verdict_source::VerdictSource;
 use crate::observability::alert::display_state::DisplayState;
+use crate::observability::full_nodes::describe_full_nodes;
 use crate::observability::shares::{ClusterFailover, ClusterShare};
 use crate::topology::cluster::OverrideKind;
 
@@ -144,6 +145,10 @@ pub struct TargetStatus {
     pub clients: Option<u32>,
     /// Whether the node itself has requested no new clients.
     pub drain: bool,
+    /// Whether the address gets no new clients because its node is [full](crate::observability::full_nodes). Present
+    /// only if `true`.
+    #[serde(rename = "full", skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
     /// A warning reported by the node, or one about its HLS segments, its load, or probes that give no result.
     pub warning: Option<String>,
     /// Whether the node comes from an inventory and is still booting. Present only if `true`.
@@ -227,6 +232,13 @@ impl ClusterStatus {
             notice += &format!(" at an expected load of {:.0}%", 100.0 * expected);
         }
         Some(notice)
+    }
+
+    /// Returns a phrase that names the [full](TargetStatus::is_full) nodes, if there are any.
+    pub fn full_nodes_notice(&self) -> Option<String> {
+        let full = self.targets.iter().filter(|target| target.is_full);
+        let nodes: BTreeSet<String> = full.map(|target| target.node.to_string()).collect();
+        describe_full_nodes(&Vec::from_iter(nodes))
     }
 
     /// Returns a phrase for each reason why clients are elsewhere, except for those that the states of the nodes or

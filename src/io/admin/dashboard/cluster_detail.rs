@@ -6,7 +6,8 @@ use super::clusters::render_unused_reason;
 use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
-    describe_share_basis, render_failover, render_load, render_routing_notices, render_share, render_shedding,
+    describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
+    render_share,
 };
 use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
 use steerdns_core::observability::status::ClusterStatus;
@@ -88,7 +89,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
             }
             @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) {
                 dt { "Load" }
-                dd { (render_load(utilization)) @if let Some(shedding) = render_shedding(cluster) { p { (shedding) } } }
+                dd { (render_load(utilization)) @if let Some(notices) = render_load_notices(cluster) { p { (notices) } } }
             }
             @if let Some(failover) = &cluster.failover { dt { "Failover" } dd { (render_failover(failover, failover.to.len(), params)) } }
             @if !sources.is_empty() {

@@ -12,7 +12,8 @@ use super::list::{
 };
 use super::nodes::NodeRow;
 use super::traffic::{
-    describe_share_basis, render_failover, render_load, render_routing_notices, render_share, render_shedding,
+    describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
+    render_share,
 };
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -180,7 +181,7 @@ fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
         notes.push(html! { a href={ (url) "#nodes" } { (count) } ": " (summary) });
     }
     notes.extend(cluster.failover.as_ref().map(|failover| render_failover(failover, MAX_NAMED, params)));
-    notes.extend(render_shedding(cluster));
+    notes.extend(render_load_notices(cluster));
     notes.extend(render_routing_notices(cluster));
     notes.extend(render_unused_reason(data, cluster));
     notes

@@ -4,7 +4,8 @@ use maud::{Html, html};
 
 use super::format::{render_command, render_message, strip_trailing_dot};
 use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
-use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster};
+use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
+use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
 
 pub(super) fn render_form(params: &DashboardParams, services: &[&str]) -> Html {
     let example = services.first().copied().unwrap_or_default();
@@ -120,7 +121,7 @@ fn render_details(explanation: &AnswerExplanation) -> Html {
 const RUNNERS_UP: usize = 3;
 /// The maximum number of clusters that are listed before the chosen one, and again under "more".
 const MAX_RANKED: usize = 20;
-/// The maximum number of failing or overridden node addresses that are listed for each cluster.
+/// The maximum number of failing, overridden or full node addresses that are listed for each cluster.
 const MAX_LISTED_NODES: usize = 6;
 
 /// Renders the clusters in a client's order of preference, with the reasons why any are unavailable.
@@ -159,16 +160,26 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
                     @if entry.penalty_ms > 0.0 { (format!("+ {:.0} ms penalty ", entry.penalty_ms)) }
                     span.small { (render_message(&entry.why)) }
                     @if let Some(reason) = entry.skipped { br; span.small { "Skipped: " (reason) } }
-                    @for node in entry.nodes.iter().filter(|node| !node.cause.is_empty() || !node.pinned.is_empty()).take(MAX_LISTED_NODES) {
+                    @for node in select_notable_nodes(entry) {
                         br; span.small {
                             (node.node) " " code { (node.address) } " " (node.format_status())
                             @if !node.cause.is_empty() { ", " q { (render_message(&node.format_cause())) } }
+                            @if node.is_full { ", " (FULL_NODE_NOTICE) }
                             @if let Some(pinned) = non_empty(&node.pinned) { ", override " (render_message(pinned)) }
                         }
                     }
                 }
             }
     }
+}
+
+fn select_notable_nodes(entry: &ExplainedCluster) -> Vec<&ExplainedNode> {
+    let mut nodes: Vec<&ExplainedNode> = entry.nodes.iter().collect();
+    nodes.retain(|node| !node.cause.is_empty() || !node.pinned.is_empty() || node.is_full);
+    // An address has one entry for each of its health checks.
+    nodes.dedup_by(|next, first| next.is_full && next.cause.is_empty() && next.address == first.address);
+    nodes.truncate(MAX_LISTED_NODES);
+    nodes
 }
 
 fn display_status(entry: &ExplainedCluster) -> &'static str {

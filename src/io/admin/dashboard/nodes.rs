@@ -13,6 +13,7 @@ use super::list::{
 };
 use super::traffic::render_load;
 use super::{DashboardData, actions, graphs, render_heading};
+use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
 use steerdns_core::observability::status::{ClusterStatus, NodeStatus, TargetStatus};
 
 /// The number of nodes on one page.
@@ -103,7 +104,10 @@ fn render_node_table(data: &DashboardData, cluster: &ClusterStatus, rows: &[Node
             @for (index, row) in rows.iter().enumerate() {
                 tbody id={ "node-" (row.status.node) } class={ "is-" (row.badge.icon) } { tr {
                     th scope="row" { (row.status.node) }
-                    td.health { (row.badge.to_markup()) }
+                    td.health {
+                        (row.badge.to_markup())
+                        @if row.targets.iter().any(|target| target.is_full) { br; span.small { (FULL_NODE_NOTICE) } }
+                    }
                     td.addresses { @for address in distinct_values(&row.targets, |target| &target.address) { code { (address) } " " } }
                     td.checks { @if !row.targets.is_empty() { (render_check_results(&row.targets)) } }
                     @for column in &columns { (column.render_cell(index)) }

@@ -54,9 +54,10 @@ pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: 
     }
 }
 
-pub(super) fn render_shedding(cluster: &ClusterStatus) -> Option<Html> {
-    let notice = cluster.shedding_notice()?;
-    Some(html! { "Load balancing: " (notice) })
+pub(super) fn render_load_notices(cluster: &ClusterStatus) -> Option<Html> {
+    let notices: Vec<String> =
+        cluster.shedding_notice().into_iter().chain(cluster.full_nodes_notice()).collect();
+    (!notices.is_empty()).then(|| html! { "Load balancing: " (notices.join("; ")) })
 }
 
 pub(super) fn render_routing_notices(cluster: &ClusterStatus) -> Option<Html> {
