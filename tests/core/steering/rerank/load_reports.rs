@@ -359,19 +359,22 @@ fn full_node_is_not_named_while_its_cluster_is_full_or_its_viewers_are_leaving()
 }
 
 #[test]
-fn drain_of_a_full_node_is_not_advised_if_it_would_only_move_a_sticky_resolver() {
-    for (settings, advises_drain) in [("", true), ("answers = 1\nsticky = true\n", false)] {
+fn advice_for_a_node_that_stays_full_depends_on_why_it_does() {
+    for (settings, others, advice) in [
+        ("", 0.2, "already gets no new clients"),
+        ("", 0.99, "still gets new clients"),
+        ("answers = 1\nsticky = true\n", 0.2, "`sticky`"),
+    ] {
         let mut files = config_with_check(LOAD_CHECKS, "");
         files.append("zones/x.test.toml", settings);
         let mut server = ReportingServer::start(&files);
-        server.probed.insert(("sin/sin-1", "cpu"), 1.4);
+        server.probed.insert(("sin/sin-1", "cpu"), 1.04);
         server.run(45);
-        let summary = &server.conditions()[0].summary;
-        assert_eq!(
-            [summary.contains("drain"), !summary.contains("`sticky`")],
-            [advises_drain; 2],
-            "{summary}"
-        );
+        server.probed.insert(("sin", "traffic"), others);
+        server.run(3);
+        let conditions = server.conditions();
+        let full_node = conditions.iter().find(|condition| condition.summary.starts_with("node sin-1 "));
+        assert!(full_node.unwrap().summary.contains(advice), "{advice}");
     }
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AffectedCluster, AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
-use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::observability::full_nodes::is_target_full;
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::rerank::{MissingLoad, RankAdjustments};
 use crate::topology::cluster::ClusterId;
@@ -55,7 +55,7 @@ pub(super) fn full_node_conditions(
             "node {node} in cluster {cluster} stays full at a load of {:.0}% while other nodes have spare capacity, \
              so {}",
             100.0 * utilization,
-            suggest_full_node_fix(&snapshot.plan, id)
+            suggest_full_node_fix(snapshot, id, node)
         );
         conditions.push(AlertCondition {
             is_inhibited: snapshot.rank_adjustments.overloads.contains_key(cluster),
@@ -66,13 +66,19 @@ pub(super) fn full_node_conditions(
     conditions
 }
 
-/// With `sticky`, a drain would only move the same resolver to the next node.
-fn suggest_full_node_fix(plan: &Plan, cluster: ClusterId) -> &'static str {
+/// Omitting the node from answers has not helped, or is not possible.
+fn suggest_full_node_fix(snapshot: &Snapshot, cluster: ClusterId, node: &str) -> &'static str {
+    let plan = &snapshot.plan;
     let groups = plan.groups.iter().filter(|group| group.candidates.contains(&cluster));
     if groups.flat_map(|group| &group.services).any(|id| plan.service(*id).sticky) {
-        "check whether `sticky` sends it all clients of a large resolver"
+        return "check whether `sticky` sends it all clients of a large resolver";
+    }
+
+    let mut targets = snapshot.pools[cluster].targets.iter().map(|state| &state.target);
+    if targets.any(|target| *target.spec.key.node == *node && is_target_full(snapshot, target)) {
+        "look for long sessions or other work on it, because it already gets no new clients"
     } else {
-        "drain it until its load has fallen"
+        "check its capacity or add nodes, because it still gets new clients"
     }
 }
 
