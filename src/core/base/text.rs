@@ -67,6 +67,16 @@ pub(crate) fn format_coarse_time_span(duration: Duration) -> String {
     }))
 }
 
+/// Formats a link speed in its largest unit, with up to two decimals: `800 Mbit/s`, `2.5 Gbit/s`.
+pub fn format_link_speed(mbits_per_sec: f64) -> String {
+    let (amount, unit) = match mbits_per_sec {
+        mbits if mbits >= 1e6 => (mbits / 1e6, "Tbit/s"),
+        mbits if mbits >= 1e3 => (mbits / 1e3, "Gbit/s"),
+        mbits => (mbits, "Mbit/s"),
+    };
+    format!("{} {unit}", (100.0 * amount).round() / 100.0)
+}
+
 /// Keeps the first `max_chars` characters of untrusted `text`, and replaces control characters with spaces.
 pub fn to_single_line(text: &str, max_chars: usize) -> String {
     text.chars().take(max_chars).map(|c| if c.is_control() { ' ' } else { c }).collect()
@@ -108,6 +118,12 @@ mod tests {
         let seconds = [1, 60, 61, 7199, 10_799, 172_799, 172_800, 1_209_599];
         let expected = ["1 min", "1 min", "2 min", "2 h", "2 h", "1 day 23 h", "2 days", "13 days"];
         assert_eq!(seconds.map(Duration::from_secs).map(format_coarse_time_span), expected);
+    }
+
+    #[test]
+    fn link_speed_uses_its_largest_unit() {
+        let expected = ["800 Mbit/s", "25 Gbit/s", "12.35 Gbit/s", "1.6 Tbit/s"];
+        assert_eq!([800.0, 25_000.0, 12_347.0, 1.6e6].map(format_link_speed), expected);
     }
 
     #[test]

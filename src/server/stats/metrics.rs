@@ -251,21 +251,21 @@ fn write_balance_metrics(text: &mut Exposition, balance: &BalanceStats) {
 
     let shares = || clusters().zip(&balance.reranking.cluster_balances);
     let help = "Client demand that load balancing assigns to a cluster. The unit is the same as for the \
-                `capacity` setting.";
+                `capacity` setting, or Mbit/s for link speeds.";
     let mut assigned = text.family("steerdns_load_assigned", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         assigned.add_sample(&[("cluster", &cluster.key)], share.assigned);
     }
 
     let help = "Combined capacity of a cluster's healthy nodes. The unit is the same as for the `capacity` \
-                setting.";
+                setting, or Mbit/s for link speeds.";
     let mut capacity = text.family("steerdns_load_capacity", MetricKind::Gauge, help);
     for (cluster, share) in shares() {
         capacity.add_sample(&[("cluster", &cluster.key)], share.capacity);
     }
 
     let help = "Client demand in excess of the combined capacity of all clusters. The unit is the same as \
-                for the `capacity` setting.";
+                for the `capacity` setting, or Mbit/s for link speeds.";
     text.family("steerdns_capacity_short", MetricKind::Gauge, help)
         .add_sample(&[], balance.reranking.shortage);
 }

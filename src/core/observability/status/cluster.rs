@@ -34,7 +34,8 @@ pub struct ClusterStatus {
     pub place: Option<[f64; 2]>,
     /// The name by which viewers reach the cluster instead of addresses.
     pub target: Option<String>,
-    /// The configured capacity of the cluster, or that of all its nodes if it sets `capacity_per_node`.
+    /// The configured capacity of the cluster, or that of all its nodes if it sets `capacity_per_node`. A link speed is
+    /// in Mbit/s.
     pub capacity: Option<u64>,
     /// How many seconds ago the cluster failed, if it has recovered and is waiting for a manual failback.
     pub held_back_s: Option<u64>,

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::base::text::{format_and_more, format_and_others};
+use crate::base::text::{format_and_more, format_and_others, format_link_speed};
 use crate::base::time::format_date;
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
@@ -261,10 +261,16 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
         }
         _ => format!("the clusters that the affected clients can use ({})", full.join(", ")),
     };
+
     let shortfall = reranking.shortage.max(1.0);
+    let shortfall = if snapshot.plan.inventory.clusters.iter().any(|cluster| cluster.has_link_speed) {
+        format_link_speed(shortfall.round())
+    } else {
+        format!("{shortfall:.0} capacity units")
+    };
     let summary = format!(
         "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
-         at least {shortfall:.0} capacity units"
+         at least {shortfall}"
     );
     Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
 }
