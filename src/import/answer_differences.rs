@@ -1,6 +1,6 @@
 //! Handles the ways in which steerdns answers differently from the source.
 //!
-//! All clients get addresses, and all clusters of a service return the same number of them. If only some
+//! All clients get addresses, and all clusters of a service have the same limit on their number. If only some
 //! sites have IPv6, either all clients get it or none.
 
 use std::net::IpAddr;
@@ -129,9 +129,8 @@ fn describe_clients(clients: &ClientMatch) -> String {
     if parts.is_empty() { ELSEWHERE.into() } else { parts.join(" ") }
 }
 
-/// Returns the lowest answer limit of any site, because weights distribute clients only if an answer omits
-/// some addresses. But if another site returns all its addresses and has more than that, the size of the
-/// largest site is used.
+/// Returns the lowest answer limit of any site. But if another site returns all its addresses and has more than
+/// that, the size of the largest site is used.
 pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut Vec<Diagnostic>) -> usize {
     let size = |site: &ImportedSite| {
         IpFamily::ALL.map(|family| site.address_count(family)).into_iter().max().unwrap_or(0)
@@ -140,24 +139,17 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     let (limited, unlimited): (Vec<&ImportedSite>, Vec<&ImportedSite>) =
         service.sites.iter().partition(|site| (1..size(site)).contains(&site.max_answers));
     let Some(min_limit) = limited.iter().map(|site| site.max_answers).min() else { return largest };
+    let limit = if unlimited.iter().any(|site| size(site) > min_limit) { largest } else { min_limit };
 
     let mut warn = |message: String, hint: String| {
         diagnostics.push(Diagnostic::warning(service.span.clone(), message).with_hint(hint));
     };
-    if unlimited.iter().any(|site| size(site) > min_limit) {
-        let message =
-            format!("`{}` returns all addresses at some sites, but only a subset at others", service.owner);
-        let hint = format!(
-            "imported as `answers = {largest}`, which applies to all clusters of the service; to \
-             distribute traffic by weight, decrease `answers`"
-        );
-        warn(message, hint);
-        return largest;
-    }
-    if limited.iter().any(|site| site.max_answers > min_limit) {
+    if limited
+        .iter()
+        .any(|site| site.max_answers > limit || longest_answer(site).min(limit) > site.max_answers)
+    {
         let message = format!("`{}` returns more addresses at some sites than at others", service.owner);
-        let hint =
-            format!("imported as `answers = {min_limit}`, which applies to all clusters of the service");
+        let hint = format!("imported as `answers = {limit}`, which applies to all clusters of the service");
         warn(message, hint);
     }
 
@@ -172,9 +164,22 @@ pub(super) fn choose_answer_count(service: &ImportedService, diagnostics: &mut V
     if service.sites.iter().any(is_several) {
         let message =
             format!("`{}` has a weighted group that returns multiple addresses in one answer", service.owner);
-        warn(message, "steerdns returns one address per answer, chosen by weight".into());
+        warn(message, "steerdns selects each address separately, by weight".into());
     }
-    min_limit
+    limit
+}
+
+/// Returns how many addresses the weights of a healthy site allow in one answer.
+fn longest_answer(site: &ImportedSite) -> usize {
+    let mut longest = 1;
+    for family in IpFamily::ALL {
+        let nodes = site.nodes.iter().filter(|node| node.is_in_rotation() && node.address_count(family) > 0);
+        let total: usize = nodes.clone().map(|node| node.weight as usize).sum();
+        // The addresses of a node share its weight.
+        let lengths = nodes.map(|node| total * node.address_count(family) / node.weight.max(1) as usize);
+        longest = longest.max(lengths.min().unwrap_or(0));
+    }
+    longest
 }
 
 /// `far` answers AAAA queries from the sites with IPv6, and `off` serves no AAAA records. Returns `None` if

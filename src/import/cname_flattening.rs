@@ -222,6 +222,7 @@ impl FlatteningIndex {
 
             if is_only_node {
                 site.max_answers = resolved.max_answers;
+                site.keeps_weights = resolved.keeps_weights;
                 site.nodes = resolved.nodes;
                 continue;
             }

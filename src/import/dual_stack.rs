@@ -227,6 +227,7 @@ fn merge_site(site: &mut ImportedSite, other: ImportedSite) {
     if !has_several_addresses(site) && has_several_addresses(&other) {
         site.max_answers = other.max_answers;
     }
+    site.keeps_weights |= other.keeps_weights || other.max_answers == 1 && has_several_addresses(&other);
     site.has_dropped_rules |= other.has_dropped_rules;
 
     for node in other.nodes {

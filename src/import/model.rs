@@ -92,6 +92,8 @@ pub(super) struct ImportedSite {
     pub(super) min_nodes: usize,
     /// How many of the site's addresses go into one answer; 0 means all.
     pub(super) max_answers: usize,
+    /// Whether the source splits clients by weight although `max_answers` is not 1.
+    pub(super) keeps_weights: bool,
     /// Whether some rules of the site's service were dropped because there were too many. The flag is on a
     /// site because sites are kept whenever rules are merged or rebuilt.
     pub(super) has_dropped_rules: bool,

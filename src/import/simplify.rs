@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::merge::intersect_clients;
-use super::model::{ImportedRule, ImportedService};
+use super::model::{ImportedRule, ImportedService, ImportedSite};
 use steerdns_core::steering::rules::ClientMatch;
-use steerdns_core::topology::cluster::WEIGHT_MAX;
+use steerdns_core::topology::cluster::{IpFamily, WEIGHT_MAX};
 use steerdns_core::topology::geo::countries;
 use steerdns_core::topology::geo::location::{Continent, Country, Subdivision};
 
@@ -66,9 +66,21 @@ pub(super) fn simplify_service(service: &mut ImportedService) {
         }
         site.nodes.retain(|node| !node.addresses.is_empty() || node.target.is_some());
         site.min_nodes = site.min_nodes.min(site.nodes.len());
+        if site.max_answers != 1 && !site.keeps_weights {
+            weigh_addresses_equally(site);
+        }
     }
 
     service.rules = merge_rules(std::mem::take(&mut service.rules));
+}
+
+/// Unequal weights would shorten the answers. A site that has none in the source gets them from an address that it
+/// lists twice, or from the names that it points to.
+fn weigh_addresses_equally(site: &mut ImportedSite) {
+    for node in &mut site.nodes {
+        let count = node.address_count(IpFamily::V4).max(node.address_count(IpFamily::V6));
+        node.weight = (count as u32).clamp(1, WEIGHT_MAX);
+    }
 }
 
 /// Removes the rules that match no client, or only those of one earlier rule. Merging nested routing policies

@@ -92,6 +92,7 @@ impl GdnsdSiteParser<'_, '_> {
         }
         if plugin == "weighted" {
             let is_multi = scope_of("multi").is_some_and(|scope| scope.is_enabled("multi"));
+            site.keeps_weights = true;
             // gdnsd answers one name at a time, whatever `multi` says.
             site.max_answers = if is_multi && site.target().is_none() {
                 self.average_multi_answers(&site, value)
@@ -247,10 +248,7 @@ impl GdnsdSiteParser<'_, '_> {
              address weights",
                 site.name
             );
-            let hint = format!(
-                "steerdns returns a fixed number of addresses ({answers}) and selects them \
-                                by weight"
-            );
+            let hint = format!("steerdns selects addresses by weight, at most {answers} for each answer");
             self.diagnostics.push(value.warning(message, hint));
         }
         if site

@@ -226,7 +226,7 @@ fn add_last_resort(
     }
 
     if !default.nodes.is_empty() {
-        // All clusters of a service return the same number of addresses, and a pool's weights need that to be 1.
+        // All clusters of a service have the same `answers`, and a pool returns one address.
         default.max_answers = usize::from(service.sites.iter().any(|site| site.nodes.len() > 1));
         fallbacks.push(service.sites.len());
         service.sites.push(default);

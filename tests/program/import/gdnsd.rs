@@ -3,11 +3,53 @@
 use steerdns_import::ImportFormat;
 
 use super::{
-    CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_TR, CLIENT_US, answer_shares, assert_answers,
-    find_omissions, generated_file, import_and_serve, import_test_data, query_records,
+    CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_TR, CLIENT_US, ZONE_HEADER, answer_shares,
+    assert_answers, fail_addresses, find_omissions, generated_file, import_and_serve, import_in_memory,
+    import_test_data, query_records, serve_imported,
 };
+use crate::support::sim_server::SimServer;
 
 const CONFIG: &[&str] = &["gdnsd-world/config"];
+const PLAY: &str = "play.example.com";
+
+/// Serves [`PLAY`] from the datacenter `first`, and then from `standby`.
+fn serve_failover(first: &str, standby: &str) -> (SimServer, String) {
+    let config = format!(
+        "service_types => {{ web => {{ plugin => tcp_connect, port => 80 }} }}
+         plugins => {{ metafo => {{ resources => {{ play => {{ service_types => web, datacenters => [sin, fra],
+           dcmap => {{ sin => {first}, fra => {standby} }} }} }} }} }}"
+    );
+    let zone = format!("{ZONE_HEADER}play DYNA metafo!play\n");
+    serve_imported(import_in_memory(
+        ImportFormat::Gdnsd,
+        &[("config", &config), ("zones/example.com", &zone)],
+    ))
+}
+
+#[test]
+fn weighted_site_keeps_its_split_next_to_a_site_that_returns_all_addresses() {
+    let first = "{ plugin => weighted, a => [192.0.2.1, 80], b => [192.0.2.2, 10], c => [192.0.2.3, 10] }";
+    // An address that is listed twice must not become a weight.
+    let (mut sim, diagnostics) = serve_failover(first, "[192.0.2.11, 192.0.2.12, 192.0.2.11]");
+    let shares = answer_shares(&sim, PLAY, "A");
+    assert!(shares.len() == 3 && shares["192.0.2.1"] > 65, "{shares:?}");
+    assert!(!diagnostics.contains("at some sites"), "{diagnostics}");
+
+    fail_addresses(&mut sim, &[1, 2, 3]);
+    assert_answers(&sim, &[(PLAY, "A", CLIENT_DE, "192.0.2.11 192.0.2.12")]);
+}
+
+#[test]
+fn equal_nodes_return_one_address_or_get_a_warning() {
+    let first = "{ plugin => weighted, a => [192.0.2.1, 5], b => [192.0.2.2, 5] }";
+    for (standby, answer_count, has_warning) in
+        [("192.0.2.11", 2, false), ("[192.0.2.11, 192.0.2.12]", 1, true)]
+    {
+        let (sim, diagnostics) = serve_failover(first, standby);
+        assert_eq!(answer_shares(&sim, PLAY, "A").len(), answer_count);
+        assert_eq!(diagnostics.contains("at some sites"), has_warning, "{diagnostics}");
+    }
+}
 
 #[test]
 fn map_with_non_country_codes_still_loads() {

@@ -42,7 +42,7 @@ const AREAS: [&str; 5] = ["DE", "GB", "US", "EU", "NA"];
 
 /// The warnings that excuse another number of addresses, but no other address.
 const COUNT_WARNINGS: [&str; 3] =
-    ["only a subset at others", "different numbers of addresses", "weighted group"];
+    ["more addresses at some sites", "different numbers of addresses", "weighted group"];
 /// The warnings that excuse another address after a failure.
 const FAILOVER_WARNINGS: [&str; 3] =
     ["weight 0 below another weighted record", "points to addresses with weight 0", "has nested weights"];
@@ -421,7 +421,9 @@ fn compare_with_source(
                 let is_healthy = !actual.is_empty() && down.is_none_or(|down| !actual.contains(&down));
                 let is_allowed =
                     actual.iter().all(|address| expected.iter().any(|answer| answer.contains(address)));
-                let is_reported = is_count_reported && is_allowed || is_failover_reported && down.is_some();
+                // After a failure, the remaining weights may allow a longer answer.
+                let may_differ_in_count = is_count_reported || down.is_some() && expected.len() > 1;
+                let is_reported = may_differ_in_count && is_allowed || is_failover_reported && down.is_some();
                 assert!(
                     is_healthy && is_reported,
                     "{} gets {text} instead of one of {expected:?} while {down:?} is down\n{routing:?}\n{files:?}\n{diagnostics}",

@@ -164,7 +164,7 @@ pub(super) fn build_service(
                  see `all_down` in docs/routing.md";
             diagnostics.push(balancer.warning(message, hint));
         }
-        // All clusters of a service return the same number of addresses, and weights need one per answer.
+        // All clusters of a service have the same `answers`, and a weighted pool returns one address.
         if is_weighted {
             pools.sites[fallback].max_answers = 1;
         }
