@@ -17,6 +17,7 @@ use steerdns_core::health::check::{
     CheckKind, CheckTlsConfig, ExecCheck, HealthCheck, HttpCheck, HttpMethod,
 };
 use steerdns_core::steering::rules::ClientMatch;
+use steerdns_core::topology::cluster::MinNodes;
 
 /// The maximum line length in bytes. Longer lists are wrapped.
 const MAX_LINE_LEN: usize = 110;
@@ -232,9 +233,9 @@ fn render_roles_and_min_nodes(OutputCluster { roles, min_nodes, .. }: &OutputClu
     let mut out = String::new();
     if roles.iter().any(|role| role.min_nodes != roles[0].min_nodes) {
         for OutputRole { name, min_nodes, .. } in roles {
-            match min_nodes {
-                1 => write_key_value(&mut out, &format!("roles.{name}"), "{}"),
-                _ => write_key_value(&mut out, &format!("roles.{name}.min_nodes"), &min_nodes.to_string()),
+            match render_min_nodes(*min_nodes) {
+                None => write_key_value(&mut out, &format!("roles.{name}"), "{}"),
+                Some(value) => write_key_value(&mut out, &format!("roles.{name}.min_nodes"), &value),
             }
         }
         return out;
@@ -244,10 +245,21 @@ fn render_roles_and_min_nodes(OutputCluster { roles, min_nodes, .. }: &OutputClu
         let names = roles.iter().map(|role| render_string(&role.name)).collect();
         write_key_value(&mut out, "roles", &render_list(names, "roles = ".len()));
     }
-    if *min_nodes > 1 {
-        write_key_value(&mut out, "min_nodes", &min_nodes.to_string());
+    if let Some(value) = render_min_nodes(*min_nodes) {
+        write_key_value(&mut out, "min_nodes", &value);
     }
     out
+}
+
+/// Returns `None` for the default.
+fn render_min_nodes(min_nodes: MinNodes) -> Option<String> {
+    if min_nodes == MinNodes::default() {
+        None
+    } else if min_nodes.count > 1 {
+        Some(min_nodes.count.to_string())
+    } else {
+        Some(render_string(&format!("{}%", min_nodes.weight_percent)))
+    }
 }
 
 /// Renders one line of `[cluster.….node]`: an address list, or an inline table if the node has an override, a

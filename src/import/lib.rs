@@ -38,6 +38,7 @@ mod ledger;
 mod loader;
 mod lower;
 mod merge;
+mod min_nodes;
 mod model;
 mod nsd;
 mod octodns;

@@ -12,12 +12,13 @@ use super::external_targets::{provider_name, split_sites_by_target};
 use super::format_truncated_list;
 use super::guess_location::{LocationBasis, LocationGuess, are_compatible, guess_site_location};
 use super::merge::MAX_RULES;
+use super::min_nodes::{choose_min_nodes, warn_about_earlier_failover};
 use super::model::{ImportModel, ImportedNode, ImportedRule, ImportedService, ImportedSite, ImportedZone};
 use super::simplify::simplify_service;
 use steerdns_config::diagnostic::{Diagnostic, SourceSpan};
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::steering::rules::ClientMatch;
-use steerdns_core::topology::cluster::IpFamily;
+use steerdns_core::topology::cluster::{IpFamily, MinNodes};
 use steerdns_core::topology::geo::location::GeoPoint;
 
 const MAX_ANSWERS: usize = 64;
@@ -48,7 +49,7 @@ pub(super) struct OutputCluster {
     /// The comment after `place`: the city, or the basis of the guess.
     pub(super) location_comment: String,
     pub(super) check: Option<String>,
-    pub(super) min_nodes: usize,
+    pub(super) min_nodes: MinNodes,
     pub(super) nodes: Vec<ImportedNode>,
     pub(super) roles: Vec<OutputRole>,
     /// Sites for which `is_same_cluster` holds share one cluster. This is the first with the most reliable location.
@@ -97,8 +98,7 @@ impl OutputCluster {
 /// An entry of a cluster's `roles`.
 pub(super) struct OutputRole {
     pub(super) name: String,
-    /// At least 1.
-    pub(super) min_nodes: usize,
+    pub(super) min_nodes: MinNodes,
     /// The addresses of the nodes that have the role.
     pub(super) addresses: BTreeSet<IpAddr>,
 }
@@ -201,6 +201,7 @@ impl OutputConfig {
         }
         let unique_clusters = dedup_in_order(clusters.iter().copied());
 
+        diagnostics.extend(warn_about_earlier_failover(service));
         let ipv6 = choose_ipv6_setting(service, diagnostics);
         let has = |family| service.sites.iter().any(|site| site.has_family(family));
         let families = IpFamily::ALL.into_iter().filter(|family| has(*family));
@@ -284,7 +285,7 @@ impl OutputConfig {
             location,
             location_comment: comment,
             check: check.cloned(),
-            min_nodes: site.min_nodes,
+            min_nodes: choose_min_nodes(site),
             nodes: assign_node_keys(&site.nodes),
             roles: Vec::new(),
             site: site.clone(),
@@ -495,7 +496,6 @@ fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
             && node.override_state == other_node.override_state;
     }
     let is_similar = site.location.zip(other.location).is_none_or(|(ours, theirs)| ours == theirs)
-        && site.min_nodes.max(1) == other.min_nodes.max(1)
         && site.nodes.len() == other.nodes.len();
     let nodes = |site: &ImportedSite| -> BTreeSet<_> {
         site.nodes
@@ -509,7 +509,10 @@ fn is_same_cluster(site: &ImportedSite, other: &ImportedSite) -> bool {
     let first = site.first_address();
     let has_first_address =
         || other.nodes.iter().flat_map(|node| &node.addresses).any(|address| Some(address) == first);
-    is_similar && has_first_address() && nodes(site) == nodes(other)
+    is_similar
+        && has_first_address()
+        && nodes(site) == nodes(other)
+        && choose_min_nodes(site) == choose_min_nodes(other)
 }
 
 /// Returns copies of `nodes`, renamed so that each name is unique and valid as a node key in clusters.toml.

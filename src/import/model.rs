@@ -90,6 +90,8 @@ pub(super) struct ImportedSite {
     pub(super) probes: Vec<ImportedProbe>,
     /// How many nodes must be up for the site to be up; 0 means 1.
     pub(super) min_nodes: usize,
+    /// The share of the weight that must be up instead, 0 to 100.
+    pub(super) min_weight_percent: f64,
     /// How many of the site's addresses go into one answer; 0 means all.
     pub(super) max_answers: usize,
     /// Whether the source splits clients by weight although `max_answers` is not 1.

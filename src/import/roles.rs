@@ -134,7 +134,7 @@ fn assign_roles(config: &mut OutputConfig, roles: &[RoleMembers]) {
         for index in &role.clusters {
             let cluster = &mut config.clusters[*index];
             let addresses = cluster.nodes.iter().flat_map(|node| &node.addresses).copied().collect();
-            let min_nodes = cluster.min_nodes.max(1);
+            let min_nodes = cluster.min_nodes;
             cluster.roles.push(OutputRole { name: role.name.clone(), min_nodes, addresses });
         }
     }

@@ -112,18 +112,10 @@ impl GdnsdSiteParser<'_, '_> {
             self.diagnostics.push(value.warning(message, "steerdns removes unhealthy nodes from rotation"));
         }
         let threshold = scope_of("up_thresh").and_then(|scope| scope.get_number::<f64>("up_thresh"));
-        if !site.probes.is_empty() && plugin != "simplefo" {
-            let threshold = threshold.unwrap_or(DEFAULT_UP_THRESHOLD);
-            let (min_nodes, is_exact) = min_healthy_nodes(&site, threshold, plugin);
-            site.min_nodes = min_nodes;
-            if !is_exact {
-                let message = format!(
-                    "`{}` fails over by the weight of its healthy addresses (`up_thresh`), but steerdns counts nodes",
-                    format_value(name)
-                );
-                let hint = format!("imported as `min_nodes = {min_nodes}`; review it in zones/clusters.toml");
-                self.diagnostics.push(value.warning(message, hint));
-            }
+        if !site.probes.is_empty() && plugin != "simplefo" && site.target().is_none() {
+            let threshold = threshold.unwrap_or(DEFAULT_UP_THRESHOLD).clamp(0.0, 1.0);
+            // `100.0 * 0.07` would be written as 7.000000000000001.
+            site.min_weight_percent = (threshold * 1e10).round() / 1e8;
         }
         if secondary.nodes.is_empty() { vec![site] } else { vec![site, secondary] }
     }
@@ -339,37 +331,4 @@ fn find_parameter_scope<'v>(
     scopes: &[&'v SourceValue],
 ) -> Option<&'v SourceValue> {
     std::iter::once(addresses).chain(scopes.iter().copied()).find(|scope| scope.get(key).is_some())
-}
-
-/// Returns the fraction `threshold` (`up_thresh`) of the site's IPv4 or IPv6 nodes, whichever are fewer.
-///
-/// For `weighted`, it applies to the sum of the weights. The second result is `false` if gdnsd's decision
-/// then depends on which nodes are up, and not only on how many.
-fn min_healthy_nodes(site: &ImportedSite, threshold: f64, plugin: &str) -> (usize, bool) {
-    let required = |total: f64| (threshold.clamp(0.0, 1.0) * total - 1e-9).ceil();
-    let mut counts = Vec::new();
-    let mut is_exact = true;
-    for family in IpFamily::ALL {
-        let nodes = site.nodes.iter().filter(|node| node.address_count(family) > 0);
-        let mut weights: Vec<f64> =
-            nodes.map(|node| if plugin == "weighted" { f64::from(node.weight) } else { 1.0 }).collect();
-        if weights.is_empty() {
-            continue;
-        }
-        let required_weight = required(weights.iter().sum());
-        let count_needed = |weights: &[f64]| {
-            let sums = weights.iter().scan(0.0_f64, |sum, weight| {
-                *sum += *weight;
-                Some(*sum)
-            });
-            1 + sums.take_while(|sum| *sum < required_weight).count()
-        };
-        weights.sort_by(f64::total_cmp);
-        let most = count_needed(&weights);
-        weights.reverse();
-        let fewest = count_needed(&weights);
-        is_exact &= fewest == most;
-        counts.push((required(weights.len() as f64) as usize).clamp(fewest, most));
-    }
-    (counts.into_iter().min().unwrap_or(1), is_exact)
 }

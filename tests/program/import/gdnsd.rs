@@ -5,7 +5,7 @@ use steerdns_import::ImportFormat;
 use super::{
     CLIENT_BR, CLIENT_DE, CLIENT_JP, CLIENT_MY, CLIENT_TR, CLIENT_US, ZONE_HEADER, answer_shares,
     assert_answers, fail_addresses, find_omissions, generated_file, import_and_serve, import_in_memory,
-    import_test_data, query_records, serve_imported,
+    import_test_data, query_records, resolve_name, serve_imported,
 };
 use crate::support::sim_server::SimServer;
 
@@ -48,6 +48,25 @@ fn equal_nodes_return_one_address_or_get_a_warning() {
         let (sim, diagnostics) = serve_failover(first, standby);
         assert_eq!(answer_shares(&sim, PLAY, "A").len(), answer_count);
         assert_eq!(diagnostics.contains("at some sites"), has_warning, "{diagnostics}");
+    }
+}
+
+#[test]
+fn site_fails_over_exactly_at_up_thresh() {
+    let weights = [91, 7, 2];
+    for percent in [1, 7, 9, 50, 93] {
+        let first = format!(
+            "{{ plugin => weighted, up_thresh => 0.{percent:02},
+               a => [192.0.2.1, 91], b => [192.0.2.2, 7], c => [192.0.2.3, 2] }}"
+        );
+        for down in [&[1u8][..], &[2], &[1, 2], &[1, 3], &[2, 3]] {
+            let (mut sim, _) = serve_failover(&first, "192.0.2.11");
+            fail_addresses(&mut sim, down);
+
+            let lost: u32 = down.iter().map(|node| weights[usize::from(*node) - 1]).sum();
+            let has_failed_over = resolve_name(&sim, PLAY, "A", CLIENT_DE) == "192.0.2.11";
+            assert_eq!(has_failed_over, 100 - lost < percent, "{percent}% without {down:?}");
+        }
     }
 }
 

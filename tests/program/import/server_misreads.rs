@@ -353,6 +353,16 @@ fn powerdns_mapping_to_a_missing_name_is_reported() {
 }
 
 #[test]
+fn site_with_many_nodes_is_used_until_its_last_one_fails() {
+    let addresses: Vec<String> = (1..=11).map(|host| format!("'192.0.2.{host}'")).collect();
+    let code = format!("ifportup(80, {{{{{}}}, {{'192.0.2.99'}}}})", addresses.join(", "));
+    let (mut sim, _) = serve_imported(import_lua(&[("www", &code)]));
+
+    fail_addresses(&mut sim, &Vec::from_iter(1..=10));
+    assert_answers(&sim, &[("www.example.com", "A", CLIENT_DE, "192.0.2.11")]);
+}
+
+#[test]
 fn gdnsd_weights_out_of_range_are_reported() {
     for weight in ["1048576", "4294967295", "99999999999999999999", "-1", "1.5", "heavy"] {
         let config = format!(
@@ -367,7 +377,6 @@ fn gdnsd_weights_out_of_range_are_reported() {
 fn gdnsd_failover_that_has_no_equivalent_is_reported() {
     let types = "service_types => { t => { plugin => tcp_connect, port => 80 } }";
     for (datacenter, remark) in [
-        ("{ plugin => weighted, 1 => [192.0.2.1, 8], 2 => [192.0.2.2, 1] }", "steerdns counts nodes"),
         ("{ ignore_health => true, 1 => 192.0.2.1 }", "`ignore_health`"),
         ("{ service_types => missing, 1 => 192.0.2.1 }", "`missing` is not defined"),
         ("{ plugin => other, 1 => 192.0.2.1 }", "unsupported plugin `other`"),
