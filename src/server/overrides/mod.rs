@@ -425,7 +425,9 @@ fn describe_shortfalls(
         let key = &cluster.key;
         let min_nodes = match cluster.min_nodes {
             MinNodes { count: 1, weight_percent } => format!("{weight_percent}% of its weight"),
-            MinNodes { count, .. } => count.to_string(),
+            MinNodes { count, weight_percent } => {
+                format!("{count} nodes and {weight_percent}% of its weight")
+            }
         };
         let _ = write!(
             warnings,

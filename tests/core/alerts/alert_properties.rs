@@ -273,10 +273,8 @@ fn group_summary_uses_the_wording_of_the_alert_kind() {
     let mut sim = AlertSimulation::new();
     sim.run_for(100, &[short("a"), short("b")]);
     sim.run_for(100, &[]);
-    let expected = [
-        (40, "north: 2 of 3 clusters below the minimum number of healthy nodes"),
-        (160, "resolved: north: 2 clusters recovered"),
-    ];
+    let expected =
+        [(40, "north: 2 of 3 clusters below min_nodes"), (160, "resolved: north: 2 clusters recovered")];
     assert_eq!(sim.summaries(), expected);
 }
 

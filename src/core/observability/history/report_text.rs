@@ -277,7 +277,7 @@ fn describe_skip_reason(reason: DisplacementReason) -> &'static str {
     match reason {
         DisplacementReason::Down => "down",
         DisplacementReason::Drill => "in a simulated outage (drill)",
-        DisplacementReason::Short => "below its minimum number of healthy nodes",
+        DisplacementReason::Short => "below min_nodes",
         DisplacementReason::Unprobed => "not yet probed",
         DisplacementReason::Failing => "failing most probes",
         DisplacementReason::Override => "drained or forced down",

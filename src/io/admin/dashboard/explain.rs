@@ -82,7 +82,7 @@ fn describe_reason(explanation: &AnswerExplanation) -> &'static str {
         "load" | "next" => "this is the next healthy cluster in the ranking that can accept the client",
         "closed" => "none of the healthy clusters is accepting this client, so one of them is used anyway",
         "short" => {
-            "every remaining cluster is drained or has too few healthy nodes, so the highest-ranked \
+            "every remaining cluster is drained or below min_nodes, so the highest-ranked \
              cluster that has a healthy node is used"
         }
         "unknown" => "no cluster is known to be up, so a cluster that has not been probed yet is used",

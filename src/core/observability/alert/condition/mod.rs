@@ -137,8 +137,8 @@ alert_kinds! {
     VantageInDoubt: Critical, Server;
     /// A cluster has no healthy address of a family under one check.
     ClusterDown: Critical, Fleet, ["clusters", "down", "recovered"];
-    /// A cluster has healthy nodes, but fewer than `min_nodes`.
-    ClusterShort: Critical, Fleet, ["clusters", "below the minimum number of healthy nodes", "recovered"];
+    /// A cluster has healthy nodes, but is below `min_nodes` by their number or weight.
+    ClusterShort: Critical, Fleet, ["clusters", "below min_nodes", "recovered"];
     /// Demand exceeds the capacity of the healthy clusters that may serve it.
     CapacityShort: Critical, Fleet;
     /// A cluster has recovered, but is waiting for a manual failback.
