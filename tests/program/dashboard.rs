@@ -197,6 +197,18 @@ fn untrusted_text_is_html_escaped() {
     }
 }
 
+#[test]
+fn full_node_is_named_but_stays_healthy() {
+    let mut target = target_json("sin-1", "up");
+    target["full"] = true.into();
+    let cluster = json!({ "cluster": "sin", "used": true, "reported_load": 0.6, "targets": [target] });
+    let mut data = DashboardData { status: parse_status(json!({ "clusters": [cluster] })), ..empty_view() };
+    assert!(render_dashboard(&data).into_string().contains("sin-1 is full and gets no new clients"));
+
+    data.params = DashboardParams::parse("cluster=sin&state=healthy");
+    assert!(render_dashboard(&data).into_string().contains("full, gets no new clients"));
+}
+
 /// Derives what `json` omits from the results of its targets.
 fn parse_status(json: Value) -> ServerStatus {
     let mut status: ServerStatus = serde_json::from_value(json).unwrap();

@@ -53,7 +53,7 @@ fn equal_nodes_return_one_address_or_get_a_warning() {
 
 #[test]
 fn site_fails_over_exactly_at_up_thresh() {
-    let weights = [91, 7, 2];
+    let weights: [u32; 3] = [91, 7, 2];
     for percent in [1, 7, 9, 50, 93] {
         let first = format!(
             "{{ plugin => weighted, up_thresh => 0.{percent:02},

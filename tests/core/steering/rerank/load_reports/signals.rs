@@ -2,9 +2,11 @@
 
 use steerdns_core::observability::alert::manager::AlertManager;
 use steerdns_core::observability::alert::timing::AlertTiming;
+use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
 use steerdns_core::observability::history::period::ClockReading;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
 use steerdns_core::steering::choose::ChoiceReason;
+use steerdns_server::stats::ServerStats;
 
 use super::*;
 
@@ -179,4 +181,54 @@ fn shortage_covers_every_overloaded_cluster_although_earlier_surges_have_skewed_
     server.probed.values_mut().for_each(|load| *load = 1.3);
     server.run(15);
     assert_eq!(server.problems(), ["CapacityShort "]);
+}
+
+#[test]
+fn views_name_a_full_node_without_making_it_a_problem() {
+    for (settings, is_full) in [("", true), ("answers = 1\nsticky = true\n", false)] {
+        let mut files = config_with_check(LOAD_CHECKS, "");
+        files.append("zones/x.test.toml", settings);
+        let mut server = ReportingServer::start(&files);
+        server.probed.insert(("sin/sin-1", "traffic"), 0.9);
+        server.run(60);
+        assert_eq!(server.problems(), NO_PROBLEMS);
+        assert!(server.events.is_empty());
+
+        let SimServer { snapshot, now, .. } = &server.sim;
+        let status = ServerStats::new(*now).build_status(snapshot, *now);
+        let sin = status.clusters.iter().find(|cluster| &*cluster.cluster == "sin").unwrap();
+        assert_eq!(sin.count_nodes().in_rotation, 3);
+        assert_eq!(sin.full_nodes_notice().is_some(), is_full);
+        for target in &sin.targets {
+            assert_eq!(target.is_full, is_full && &*target.node == "sin-1");
+            assert_eq!(target.warning, None);
+        }
+
+        let resolver = [16, 0, 0, 1].into();
+        let explanation = explain_route(
+            snapshot,
+            &snapshot.plan.routes[0],
+            None,
+            resolver,
+            *now,
+            &ExplainContext::default(),
+        );
+        let why = explanation.to_short_lines().join("\n");
+        assert_eq!(why.matches(FULL_NODE_NOTICE).count(), usize::from(is_full), "{why}");
+        assert_eq!(explanation.to_string().contains(FULL_NODE_NOTICE), is_full);
+    }
+}
+
+#[test]
+fn shortage_of_link_capacity_is_a_speed() {
+    let mut files = config_with_check(LOAD_CHECKS, "");
+    for text in files.0.values_mut() {
+        *text = text.replace("capacity = 100", "capacity = '100 Gbit/s'");
+    }
+    let mut server = ReportingServer::start(&files);
+    server.probed.values_mut().for_each(|load| *load = 1.3);
+    server.run(60);
+
+    let conditions = server.conditions();
+    assert!(conditions.iter().any(|condition| condition.summary.ends_with(" Gbit/s")));
 }
