@@ -273,6 +273,9 @@ fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
             tables.retain(|(header, _)| header.starts_with("check."));
             let checks: String = tables.iter().map(|(_, table)| *table).collect();
             let mut files = init_files("http");
+            // A load without `max` needs a capacity.
+            let clusters = files.0.get_mut(Path::new("zones/clusters.toml")).unwrap();
+            *clusters = clusters.replace("\nplace = ", "\ncapacity_per_node = 1000\nplace = ");
             files.append("zones/clusters.toml", &checks);
             files.append("steerdns.toml", FLEET);
             for path in checks.split('"').filter(|text| text.starts_with("/etc/steerdns/")) {

@@ -28,11 +28,13 @@ fn exporter_reports_the_load_but_does_not_decide_the_health() {
 
     // The probes themselves are the traffic.
     let play = format!("[check.play]\nkind = 'tcp'\nport = {}\n", fixture.backends[0].address.port());
-    let checks =
-        recipe.replace("9100", &address.port().to_string()).replace("eth0", "lo").replace("1.125e9", "1e4");
-    let cluster = "[policy.everywhere]\n[cluster.sin]\nplace = 'Singapore'\nnode.sin-1 = { addresses = ['192.0.2.11'], probe = ['127.0.0.1'] }";
+    let checks = recipe.replace("9100", &address.port().to_string()).replace("eth0", "lo");
+    let cluster = "[policy.everywhere]\n[cluster.sin]\nplace = 'Singapore'\ncapacity_per_node = '1 Mbit/s'\nnode.sin-1 = { addresses = ['192.0.2.11'], probe = ['127.0.0.1'] }";
     fixture.write_file("zones/clusters.toml", &format!("{play}{checks}{cluster}"));
-    fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("edge", "play-with-load"));
+    fixture.write_file(
+        "zones/live.example.com.toml",
+        &(SERVICES_TOML.replace("edge", "play") + "load = 'traffic'\n"),
+    );
     fixture.write_file("steerdns.toml", SERVER_TOML);
     let server = fixture.start_warm_server();
     let traffic = || {
