@@ -218,7 +218,7 @@ fn write_service_effects(out: &mut String, affected: &ServiceImpact) {
         let _ = writeln!(out, "              {}", format_failover_move(movement));
     }
     for cluster in &affected.short {
-        let _ = writeln!(out, "  min_nodes   {cluster} falls below its minimum number of healthy nodes");
+        let _ = writeln!(out, "  min_nodes   {cluster} falls below its minimum of healthy nodes");
     }
     for degraded in &affected.thinned {
         let _ = writeln!(out, "  degraded    {}", format_degraded_cluster(degraded));

@@ -14,6 +14,7 @@ use crate::health::composite::combine_verdicts;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
+use crate::steering::pool::PoolHealth;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 use crate::topology::member_set::MemberSet;
 
@@ -43,6 +44,7 @@ pub(crate) struct PoolEvaluation<'s> {
     starting: MemberSet,
     /// For each node, how many slots it may serve.
     slots: &'s [u8],
+    health: Option<&'s PoolHealth>,
     plan: &'s Plan,
     pools: &'s ClusterPools,
     /// The cluster's targets of this family, by check and member.
@@ -156,6 +158,7 @@ impl<'s> PoolEvaluation<'s> {
                 is_used,
                 starting: live.starting,
                 slots: &live.slots,
+                health: live.health.as_deref(),
                 plan,
                 pools,
                 target_states,
@@ -181,6 +184,16 @@ impl<'s> PoolEvaluation<'s> {
     /// assumed to be booting.
     pub(crate) fn is_starting(&self, member: &PoolMember<'_>) -> bool {
         self.starting.contains(member.index.into())
+    }
+
+    /// Returns whether the nodes that pass their checks meet `min_nodes`, or are all that the cluster has.
+    pub(super) fn has_enough_healthy_nodes(&self) -> bool {
+        let healthy =
+            self.members().filter(|member| !member.is_withdrawn() && self.down_since(member).is_none());
+        let healthy: MemberSet = healthy.map(|member| usize::from(member.index)).collect();
+        self.health.is_some_and(|health| {
+            health.meets_minimum(healthy) || health.count_nodes(healthy) == self.node_count()
+        })
     }
 
     /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.

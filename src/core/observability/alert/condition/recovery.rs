@@ -65,8 +65,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             && **pool.check_key() == *label(AlertLabel::Check)
             && pool.status == PoolStatus::Up
             && !pool.is_failback_pending
-            && (!is_forced_up
-                || count_healthy_nodes(pool) >= usize::from(cluster.min_nodes.count).min(pool.node_count()))
+            && (!is_forced_up || pool.has_enough_healthy_nodes())
     })
 }
 
