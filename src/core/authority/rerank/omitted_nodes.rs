@@ -33,7 +33,7 @@ pub(super) fn find_omitted_nodes(snapshot: &Snapshot, reports: &NodeReports<'_>)
     let mut omitted = OmittedNodes::new();
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         let previous = snapshot.rank_adjustments.omitted_nodes.get(&cluster.key);
-        let nodes = select_nodes(list_loads(cluster, pools, reports), previous, watermarks);
+        let nodes = select_nodes(&list_loads(cluster, pools, reports), previous, watermarks);
         if !nodes.is_empty() {
             omitted.insert(Arc::clone(&cluster.key), nodes);
         }
@@ -60,7 +60,7 @@ fn list_loads<'c>(
 }
 
 fn select_nodes(
-    loads: Vec<NodeLoad<'_>>,
+    loads: &[NodeLoad<'_>],
     previous: Option<&BTreeSet<Arc<str>>>,
     watermarks: LoadWatermarks,
 ) -> BTreeSet<Arc<str>> {
@@ -69,7 +69,7 @@ fn select_nodes(
     let mut rest_used: f64 = loads.iter().map(|node| node.load * node.weight).sum();
 
     let mut omitted = BTreeSet::new();
-    for NodeLoad { key, load, weight } in loads {
+    for &NodeLoad { key, load, weight } in loads {
         if 2.0 * (rest_weight - weight) < total_weight {
             continue;
         }
@@ -79,14 +79,23 @@ fn select_nodes(
         }
 
         let excess = load - rest_load;
-        let is_omitted = if previous.is_some_and(|previous| previous.contains(key)) {
-            load >= watermarks.low() && excess > 0.0
-                || load >= watermarks.low() - RETURN_MARGIN && excess >= WIDE_EXCESS / 2.0
-        } else {
-            load >= watermarks.middle() && excess >= MIN_EXCESS
-                || load >= watermarks.low() - BUSY_MARGIN && excess >= WIDE_EXCESS
+        let was_omitted = previous.is_some_and(|previous| previous.contains(key));
+        let is_nearly_full = match was_omitted {
+            true => load >= watermarks.low() && excess > 0.0,
+            false => load >= watermarks.middle() && excess >= MIN_EXCESS,
         };
-        if is_omitted {
+        let is_busy = match was_omitted {
+            true => load >= watermarks.low() - RETURN_MARGIN && excess >= WIDE_EXCESS / 2.0,
+            false => load >= watermarks.low() - BUSY_MARGIN && excess >= WIDE_EXCESS,
+        };
+
+        // Sparing one busy node must not leave another with too many of a stopped neighbor's clients.
+        let burst = loads[0].load * loads[0].weight;
+        let next = loads.iter().find(|other| other.key != key && !omitted.contains(other.key));
+        let next_peak = next.map_or(0.0, |next| next.load + burst / (rest_weight - weight));
+        let is_affordable = next_peak <= f64::max(1.0, load + burst / rest_weight);
+
+        if is_nearly_full || is_busy && is_affordable {
             rest_weight -= weight;
             rest_used -= load * weight;
             omitted.insert(Arc::clone(key));

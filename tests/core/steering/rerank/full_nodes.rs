@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::export;
@@ -113,7 +112,7 @@ enum Disturbance {
     Busy,
     /// The audience grows, and nodes are added to those that are nearly full.
     Added,
-    /// The nodes restart one after another.
+    /// The nodes are drained and restarted one after another.
     Restarted,
     /// It reports 300%, whatever it carries.
     FalseReport,
@@ -192,11 +191,15 @@ impl Audience {
         if self.disturbance == Disturbance::Restarted && node < self.viewers.len() {
             let name = format!("sin/sin-{node}");
             match second % Audience::RESTART_INTERVAL {
+                2 => self.sim.apply_override("drain", &name, None).unwrap(),
                 10 => {
                     mark_down(&mut self.sim, &name);
                     self.viewers[node] = 0.0;
                 }
-                20 => mark_up(&mut self.sim, &name),
+                20 => {
+                    mark_up(&mut self.sim, &name);
+                    self.sim.apply_override("clear", &name, None).unwrap();
+                }
                 _ => {}
             }
         }
@@ -231,7 +234,6 @@ impl Audience {
             }
             rerank_once(&mut self.sim, &mut self.reranker, &measurements);
         }
-        self.sim.advance(Duration::from_secs(1));
         peak
     }
 }
