@@ -5,6 +5,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
+
 use super::{report_missing, report_skipped};
 
 /// Where `./check peers --install` puts npm packages.
@@ -97,11 +100,18 @@ impl ChildProcess {
         self.0.try_wait().unwrap().is_some()
     }
 
-    /// Sends the named signal, such as `STOP`, to the process group.
+    /// Sends the named signal to the process group. With `STOP`, waits until all threads of the program have stopped:
+    /// they keep serving until the one that the kernel chose for the signal gets a CPU.
     pub(crate) fn send_signal(&self, name: &str) {
         let group = format!("-{}", self.0.id());
         let status = Command::new("kill").args([&format!("-{name}"), "--", &group]).status();
         assert!(status.unwrap().success());
+
+        if name == "STOP" {
+            let pid = Pid::from_raw(self.0.id().try_into().unwrap());
+            waitid(Id::Pid(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)
+                .unwrap();
+        }
     }
 }
 
