@@ -56,9 +56,8 @@ def _enable_content_steering(directory: Path) -> None:
         config.write("\n[https]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in https.items()))
     with (directory / f"zones/{ZONE}.zone").open("a") as zone:
         zone.write(f"dns A {NAMESERVER.address}\n")
-    expose = tomllib.loads((REFERENCE / f"steerdns/zones/{ZONE}.toml").read_text())["expose"]
     with (directory / f"zones/{ZONE}.toml").open("a") as services:
-        services.write("\n[expose]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in expose.items()))
+        services.write('\n[expose]\nnames = "nodes"\n')
 
 
 def _start_gdnsd(stack: ExitStack, network: Network, server: Server, directory: Path) -> None:

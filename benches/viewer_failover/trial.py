@@ -45,7 +45,8 @@ class Trial:
     def __init__(self, plan: Plan, stack: ExitStack) -> None:
         self._plan = plan
         self._stack = stack
-        self._deployment = Deployment(plan.directory, plan.hls_js, plan.rtt_ms)
+        # Every node accepts streams, because only the reference configuration has roles.
+        self._deployment = Deployment(plan.directory, plan.hls_js, NODES, plan.rtt_ms)
         self._deployment.repair()
         self._steerdns = start_nameserver(stack, self._deployment.network, plan)
         self._victims = NEAREST_NODES if plan.scenario.affects_cluster else [self._find_steered_node()]

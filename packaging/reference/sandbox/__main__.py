@@ -13,13 +13,13 @@ from .deployment import Deployment
 from .nameserver import Steerdns
 from .network import isolate
 from .processes import SandboxError
-from .topology import INGEST_HOSTNAMES
+from .topology import INGEST_HOSTNAMES, INGEST_NODES
 
 
 def serve(directory: Path, binary: Path, hls_js: Path) -> None:
     """Starts everything and runs the prompt. All programs end with the namespaces."""
     print(f"Starting, which takes about 20 seconds. The logs are in {directory} until you quit.", flush=True)
-    deployment = Deployment(directory, hls_js)
+    deployment = Deployment(directory, hls_js, INGEST_NODES)
     deployment.repair()
     steerdns = Steerdns(deployment.network, binary, directory / "ns1")
     steerdns.copy_reference_config()

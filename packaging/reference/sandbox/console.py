@@ -15,6 +15,7 @@ from .topology import NAMESERVER, NODES, PLAY_HOSTNAMES, RESOLVER, ZONE, Host, s
 STREAM = "show"
 GUIDE = f"""
 An encoder in Kuala Lumpur is publishing the stream `{STREAM}`. The clusters are `sin` (nearest) and `fra`, with two nodes each.
+Every node has the role `edge`, and all but `fra-2` also have `ingest`.
 
 Watch it:
   browser               Open http://play.{ZONE}/ in Chromium (HLS with Content Steering)

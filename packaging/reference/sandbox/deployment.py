@@ -25,10 +25,11 @@ STARTUP_SEGMENTS = 3
 class Deployment:
     """Everything except the nameserver. Each host has a directory with its files and its log."""
 
-    def __init__(self, directory: Path, hls_js: Path, rtt_ms: float = 0) -> None:
+    def __init__(self, directory: Path, hls_js: Path, ingest_nodes: Sequence[Host], rtt_ms: float = 0) -> None:
         self.directory = directory
         self.network = Network(directory / "network", rtt_ms)
         self._hls_js = hls_js
+        self._ingest_nodes = ingest_nodes
         self._daemons: dict[Host, Daemon] = {}
         self._start_nginx(ORIGIN, REFERENCE / "origin/nginx.conf")
         monitor = self.network.on(ORIGIN, REFERENCE / "origin/monitor.sh", self._encode_clip("monitor.flv", "-b:v 30k"))
@@ -62,6 +63,10 @@ class Deployment:
                 shutil.copytree(REFERENCE / "node/www", www, dirs_exist_ok=True)
                 shutil.copyfile(PLAYER_SCRIPT, www / PLAYER_SCRIPT.name)
                 shutil.copyfile(self._hls_js, www / "hls.min.js")
+                if node in self._ingest_nodes:
+                    roles = self.directory / node.name / "roles"
+                    roles.mkdir(exist_ok=True)
+                    shutil.copy(REFERENCE / "node/ingest.conf", roles)
                 self._start_nginx(node, REFERENCE / "node/nginx.conf")
 
     def kill(self, node: Host) -> None:

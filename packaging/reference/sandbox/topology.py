@@ -22,6 +22,8 @@ NODES = (
     Host("fra-1", "203.0.113.11", "fra"),
     Host("fra-2", "203.0.113.12", "fra"),
 )
+# Every node is an edge, and these also accept streams.
+INGEST_NODES = tuple(node for node in NODES if node.name != "fra-2")
 NAMESERVER = Host("ns1", "203.0.113.53", "fra")
 ORIGIN = Host("origin", "198.18.0.10", "origin")
 RESOLVER = Host("resolver", "198.18.0.53", "isp")
