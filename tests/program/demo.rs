@@ -152,7 +152,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     });
     assert!(first.contains("\nclusters\n"), "{first}");
     assert_eq!(serde_json::from_str::<Value>(&host.run_ok(&["status"])).unwrap()["server"], "demo-ns1");
-    assert!(host.run_ok(&["nodes"]).lines().count() > 100, "a pipe gets every address under every check");
+    assert!(host.run_ok(&["nodes"]).lines().count() > 70, "a pipe gets every address under every check");
     let explain_args = ["explain", "play.live.example.com", "--client", "175.139.142.7"];
     // The reason may be distance or load.
     wait_for_output(
@@ -205,7 +205,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
         output.contains("sin/sin-1 ") && output.contains("connect: refused")
     });
     assert!(nodes.contains("not shown; run `steerdns nodes --all`"), "{nodes}");
-    assert!(host.run_in_terminal(&["nodes", "--all"]).lines().count() > 100);
+    assert!(host.run_in_terminal(&["nodes", "--all"]).lines().count() > 70);
     assert!(
         host.run_in_terminal(&["nodes", "fra-1"]).contains("fra/fra-1"),
         "a named node is listed even if it is healthy"

@@ -11,6 +11,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use crate::support::seeded_rng::SeededRng;
+use crate::support::sim_server::MemoryFiles;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 use steerdns_config::diagnostic::render;
@@ -22,23 +23,19 @@ use steerdns_core::topology::geo::location_table::LocationTable;
 use steerdns_io::load::ConfigLoader;
 use tempfile::TempDir;
 
-/// Copies the example configuration to a temporary directory, and selects the country table, which loads
-/// faster.
+/// Copies the example configuration, without its roles, to a temporary directory, and selects the country table,
+/// which loads faster.
 fn copy_example() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for part in ["zones", "geoip"] {
         fs::create_dir(directory.path().join(part)).unwrap();
     }
-    let files = [
-        "steerdns.toml",
-        "geoip/rtt.csv",
-        "zones/clusters.toml",
-        "zones/live.example.com.toml",
-        "zones/live.example.com.zone",
-    ];
-    for file in files {
+    for file in ["steerdns.toml", "geoip/rtt.csv"] {
         fs::copy(root.join(file), directory.path().join(file)).unwrap();
+    }
+    for (file, text) in MemoryFiles::example_without_roles().0 {
+        fs::write(directory.path().join(file), text).unwrap();
     }
     replace_in_file(directory.path(), "steerdns.toml", "\n[geoip]\n", "\n[geoip]\nbuiltin = \"countries\"\n");
     directory

@@ -44,7 +44,7 @@ fn check_expectations(expectations: &str) -> (bool, Vec<String>) {
 fn example_meets_its_expectations() {
     let output = run_steerdns(&["check", "--strict"], &repo_path("steerdns.toml"));
     assert!(
-        output.status.success() && combined_output(&output).contains("\n4 expectations hold\n"),
+        output.status.success() && combined_output(&output).contains("\n5 expectations hold\n"),
         "{}",
         combined_output(&output)
     );
@@ -75,7 +75,7 @@ fn failed_expectation_is_reported_with_the_reason() {
         "live.example.com.expect.toml:5:8",
         "5 | gets = [\"sgn\"]",
         "= note: place continent AS, country MY",
-        "= note: policy everywhere: sin 7ms down 0/3, jkt 22ms up 2/2",
+        "= note: policy everywhere for edge: sin 7ms down 0/3, jkt 22ms up 2/2",
     ] {
         assert!(report.contains(expected), "{expected} is not in:\n{report}");
     }
@@ -119,11 +119,12 @@ fn expected_addresses_must_match_exactly() {
         format!("[[expect]]\nname = \"{name}\"\n{source}\naddresses = [{addresses}]\n")
     };
     let sin = "\"192.0.2.11\", \"192.0.2.12\", \"192.0.2.13\"";
+    let london_ingest = "\"203.0.113.21\", \"203.0.113.22\", \"203.0.113.23\"";
     let text = expectation("client = \"175.139.142.0/24\"", "play", sin)
         + &expectation("client = \"175.139.142.0/24\"", "play", "\"192.0.2.11\", \"192.0.2.12\"")
         + &expectation("client = \"175.139.142.0/24\"", "play", &format!("{sin}, \"192.0.2.14\""))
         // A streamer gets two of the addresses; a resolver with many clients gets all of them in rotation.
-        + &expectation("resolver = \"175.139.142.0/24\"", "ingest", sin)
+        + &expectation("resolver = \"87.128.0.0/24\"", "ingest", london_ingest)
         + &expectation("client = \"175.139.142.0/24\"", "docs", sin);
     let (passed, lines) = check_expectations(&text);
     let expected = [

@@ -40,6 +40,19 @@ const UNIX_TIME_SECS: u64 = 1_800_000_000;
 pub struct MemoryFiles(pub BTreeMap<PathBuf, String>);
 
 impl MemoryFiles {
+    /// Returns the example configuration without its roles, so that both services share all nodes and one ranking.
+    pub fn example_without_roles() -> MemoryFiles {
+        let mut files = MemoryFiles::default();
+        for name in ["clusters.toml", "live.example.com.toml", "live.example.com.zone"] {
+            let path = format!("zones/{name}");
+            let text = std::fs::read_to_string(repository_root().join(&path)).unwrap();
+            let text = text.replace(", roles = [\"edge\"]", "");
+            let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with("role")).collect();
+            files.insert(&path, &kept);
+        }
+        files
+    }
+
     /// Adds or replaces a file.
     pub fn insert(&mut self, path: &str, text: &str) {
         self.0.insert(normalize_path(Path::new(path)), text.into());

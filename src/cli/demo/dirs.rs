@@ -25,7 +25,7 @@ const EXAMPLE_FILES: [(&str, &str); 5] = [
 /// names for the player.
 const INSERTIONS: [(&str, &str, &str); 2] = [
     ("steerdns.toml", "\n[geoip]\n", "geofeeds = [\"geoip/carrier.csv\"]\n"),
-    ("zones/live.example.com.toml", "", "expose = { names = \"clusters\", check = \"edge\" }\n\n"),
+    ("zones/live.example.com.toml", "", "expose = { names = \"clusters\", role = \"edge\" }\n\n"),
 ];
 
 /// Appended to steerdns.toml to enable automatic reloads and a listener for the player.

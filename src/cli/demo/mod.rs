@@ -149,7 +149,7 @@ fn print_welcome(server: &Server, demo_dir: &DemoDir, is_first: bool, player: Op
     let (host, port) =
         address.map_or(("127.0.0.1".into(), 5300), |address| (address.ip().to_string(), address.port()));
     let dig = format!("dig @{host} -p {port} +noall +answer");
-    let inventory = &server.snapshot_cell().load().plan.inventory;
+    let inventory = server.snapshot_cell().load().plan.inventory.merge_parts();
     let nodes: usize = inventory.clusters.iter().map(|cluster| cluster.nodes.len()).sum();
     write_stdout(format_args!(
         "steerdns demo: {nodes} nodes in {} clusters, answering on {}\n\n\

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use super::CHANGE_TIMEOUT;
-use super::viewers::{Audience, GROWTH_TIME, Surge};
+use super::viewers::{Audience, GROWTH_TIME, Surge, serves_viewers};
 use crate::cli::write_stdout;
 use steerdns_core::topology::cluster::{Cluster, Inventory};
 use steerdns_server::Server;
@@ -40,7 +40,7 @@ pub(super) async fn start_surge<'a>(
 ) -> Result<Watch<'a>, String> {
     let plan = Arc::clone(&server.snapshot_cell().load().plan);
     let inventory = &plan.inventory;
-    let Some(cluster) = inventory.find_id(key).map(|id| inventory.cluster(id)) else {
+    let Some(cluster) = inventory.find_named(key).find(|cluster| serves_viewers(cluster)) else {
         return Err(format!("unknown cluster `{key}`: use the name of a cluster, such as `sin`"));
     };
     let (Some(capacity), Some(balance)) = (cluster.total_capacity(), plan.balance) else {

@@ -97,7 +97,8 @@ impl Audience {
 
 impl SubnetViewers {
     pub(super) fn is_at(&self, cluster: &Cluster) -> bool {
-        cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| address.ip == self.address)
+        serves_viewers(cluster)
+            && cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| address.ip == self.address)
     }
 
     fn count(&self) -> f64 {
@@ -141,6 +142,11 @@ pub(super) async fn send_queries(
         }
     }
     Ok(())
+}
+
+/// An ingest server can have the same address as an edge.
+pub(super) fn serves_viewers(cluster: &Cluster) -> bool {
+    cluster.role.as_deref().is_none_or(|role| role == "edge")
 }
 
 /// Returns the first address in the answer.

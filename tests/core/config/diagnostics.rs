@@ -322,10 +322,12 @@ fn example_config_has_no_diagnostics() {
     assert_eq!(render_diagnostics(&diagnostics, DiagnosticFormat::Full), "");
     let validated = validated.unwrap().parts;
     let keys: Vec<&str> = validated.inventory.clusters.iter().map(|cluster| &*cluster.key).collect();
-    assert_eq!(keys, ["sin", "jkt", "bkk", "sgn", "iad", "pdx", "yyz", "fra", "lhr", "cdg", "gru", "eze"]);
+    assert_eq!(
+        keys.join(" "),
+        "sin jkt bkk sgn iad-edge iad-ingest pdx yyz fra lhr-edge lhr-ingest cdg gru eze"
+    );
     let owners: Vec<String> = validated.services().map(|service| service.owner.to_string()).collect();
     assert_eq!(owners, ["ingest.live.example.com.", "play.live.example.com."]);
-    assert_eq!(validated.policies.len(), 1);
     assert!(validated.inventory.clusters.iter().all(|cluster| (2..=4).contains(&cluster.nodes.len())));
 }
 

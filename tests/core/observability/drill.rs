@@ -446,7 +446,7 @@ fn find_owning_cluster(plan: &Plan, addresses: &[IpAddr]) -> Option<String> {
 #[test]
 fn drill_prediction_matches_actual_answers() {
     const CLIENTS: usize = 1000;
-    let files = MemoryFiles::default();
+    let files = MemoryFiles::example_without_roles();
     let loaded = files.load().unwrap();
     let locations = loaded.geo_data.build_location_table();
     let plan = Arc::new(loaded.plan);

@@ -370,7 +370,7 @@ fn reload_moves_no_clients() {
 
 /// Starts a simulation of the README's zones, with IPv4 and IPv6 addresses and the built-in country table.
 fn start_example_sim() -> SimServer {
-    let mut sim = SimServer::start(&MemoryFiles::default()).unwrap();
+    let mut sim = SimServer::start(&MemoryFiles::example_without_roles()).unwrap();
     sim.bring_all_up();
     sim
 }

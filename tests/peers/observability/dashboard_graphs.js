@@ -40,7 +40,7 @@ async function main() {
     await page.locator("#graph-rcodes .graph-legend").getByText("NXDOMAIN").waitFor();
     await page.locator(".graph-mark.graph-reload").first().waitFor({ state: "attached" });
     assert.match(await page.locator(".graph-mark.graph-override > title").first().textContent(), /fra\/fra-1.*new disk/);
-    assert.match(await page.locator("#graph-answers .graph-legend").textContent(), /4 other clusters/);
+    assert.match(await page.locator("#graph-answers .graph-legend").textContent(), /6 other clusters/);
 
     // The default period fits the data, and a selected one does not.
     assert.ok(await page.locator("#graph-answers .graph-area").first().evaluate((area) => area.getBBox().x < 12));
