@@ -30,8 +30,8 @@ fn is_secret_path_in_table(table: &'static TableSchema, path: &[&str]) -> bool {
     match keys.peek() {
         Some(_) => keys.any(|key| is_secret_path_in_value(&key.value_type, rest)),
         None => {
-            // Most of a cluster's keys are public, so its inventory does not hide a typo such as `plase`.
-            let mut keys = table.all_keys().filter(|key| key.name != "inventory");
+            // Most of a cluster's keys are public, so its inventories do not hide a typo such as `plase`.
+            let mut keys = table.all_keys().filter(|key| !matches!(key.name, "inventory" | "roles"));
             path.iter().any(|name| is_secret_key(name) == Some(true))
                 || keys.any(|key| has_nested_secrets(&key.value_type))
         }
