@@ -14,7 +14,6 @@ use crate::health::composite::combine_verdicts;
 use crate::health::overrides::EffectiveOverride;
 use crate::health::verdict::Verdict;
 use crate::steering::choose::PoolStatus;
-use crate::steering::pool::PoolHealth;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 use crate::topology::member_set::MemberSet;
 
@@ -44,7 +43,6 @@ pub(crate) struct PoolEvaluation<'s> {
     starting: MemberSet,
     /// For each node, how many slots it may serve.
     slots: &'s [u8],
-    health: Option<&'s PoolHealth>,
     plan: &'s Plan,
     pools: &'s ClusterPools,
     /// The cluster's targets of this family, by check and member.
@@ -158,7 +156,6 @@ impl<'s> PoolEvaluation<'s> {
                 is_used,
                 starting: live.starting,
                 slots: &live.slots,
-                health: live.health.as_deref(),
                 plan,
                 pools,
                 target_states,
@@ -186,14 +183,20 @@ impl<'s> PoolEvaluation<'s> {
         self.starting.contains(member.index.into())
     }
 
-    /// Returns whether the nodes that pass their checks meet `min_nodes`, or are all that the cluster has.
+    /// Returns the weight of each node that passes its check and is not withdrawn, by the node's index.
+    pub(super) fn healthy_nodes(&self) -> BTreeMap<usize, u32> {
+        node_weights(
+            self.members().filter(|member| !member.is_withdrawn() && self.down_since(member).is_none()),
+        )
+    }
+
+    /// Returns whether the healthy nodes meet `min_nodes`, or are all that the cluster has.
     pub(super) fn has_enough_healthy_nodes(&self) -> bool {
-        let healthy =
-            self.members().filter(|member| !member.is_withdrawn() && self.down_since(member).is_none());
-        let healthy: MemberSet = healthy.map(|member| usize::from(member.index)).collect();
-        self.health.is_some_and(|health| {
-            health.meets_minimum(healthy) || health.count_nodes(healthy) == self.node_count()
-        })
+        let (healthy, all) = (self.healthy_nodes(), node_weights(self.members()));
+        let weight = |nodes: &BTreeMap<usize, u32>| f64::from(nodes.values().sum::<u32>());
+        let min_nodes = self.cluster.min_nodes;
+        healthy.len() >= all.len().min(min_nodes.count.into())
+            && 100.0 * weight(&healthy) >= min_nodes.weight_percent * weight(&all)
     }
 
     /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
@@ -325,6 +328,10 @@ impl<'s> PoolEvaluation<'s> {
         // Losing this layer left too few.
         layers.get(several.components.len().saturating_sub(usize::from(several.min_up))).copied()
     }
+}
+
+fn node_weights<'s>(members: impl Iterator<Item = PoolMember<'s>>) -> BTreeMap<usize, u32> {
+    members.map(|member| (member.node_index, member.node.weight)).collect()
 }
 
 /// Returns whether a probed address is down, or fails intermittently but stays in DNS responses because its

@@ -1,10 +1,10 @@
 //! Distinguishes a recovery from an alert that resolves because its nodes were overridden or removed, or now fail
 //! in another way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::evaluate::candidate_keys;
-use super::node_health::{PoolEvaluation, PoolMember};
+use super::node_health::PoolEvaluation;
 use super::{AlertKey, AlertKind, AlertLabel};
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::Snapshot;
@@ -29,7 +29,7 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             .filter(|(group, is_down)| !**is_down && is_subject(group))
             .flat_map(|(group, _)| candidate_keys(snapshot, group))
             .any(|key| {
-                pools_of(key.0).iter().any(|pool| pool.key() == key && count_healthy_nodes(pool) > 0)
+                pools_of(key.0).iter().any(|pool| pool.key() == key && !pool.healthy_nodes().is_empty())
             });
     }
 
@@ -67,9 +67,4 @@ pub fn has_recovered(snapshot: &Snapshot, key: &AlertKey) -> bool {
             && !pool.is_failback_pending
             && (!is_forced_up || pool.has_enough_healthy_nodes())
     })
-}
-
-fn count_healthy_nodes(pool: &PoolEvaluation<'_>) -> usize {
-    let is_healthy = |member: &PoolMember<'_>| !member.is_withdrawn() && pool.down_since(member).is_none();
-    pool.members().filter(is_healthy).map(|member| member.node_index).collect::<BTreeSet<_>>().len()
 }
