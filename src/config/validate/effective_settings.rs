@@ -1,6 +1,6 @@
 //! Builds the [`EffectiveSettings`] from the TOML files, and adds the defaults that depend on other keys.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,15 @@ use steerdns_core::steering::service::Service;
 use steerdns_core::topology::geo::site_country::likely_country;
 
 /// Also stores the digests that the members of a fleet compare in `parts`, which must not have the checks and clusters
-/// of dynamic zones yet.
-pub(super) fn collect_settings(files: &ReferencedFiles, parts: &mut PlanInput) -> EffectiveSettings {
+/// of dynamic zones yet. `with_answers` names the services that set `answers`.
+pub(super) fn collect_settings(
+    files: &ReferencedFiles,
+    with_answers: &HashSet<Name>,
+    parts: &mut PlanInput,
+) -> EffectiveSettings {
     let sources = files.toml_sources.iter().map(|(origin, source)| (origin.as_ref(), &**source));
     let mut settings = unvalidated_settings(sources, &files.table_summaries);
-    add_derived_defaults(&mut settings, parts);
+    add_derived_defaults(&mut settings, with_answers, parts);
 
     parts.settings.settings_digest = settings.digest();
     for check in &mut parts.checks {
@@ -97,7 +101,7 @@ fn format_key(key: &str) -> String {
     }
 }
 
-fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
+fn add_derived_defaults(settings: &mut EffectiveSettings, with_answers: &HashSet<Name>, parts: &PlanInput) {
     for check in &parts.checks {
         let Some(object) = settings.0.get_mut(&(SettingsSection::Checks, check.key.to_string())) else {
             continue;
@@ -122,15 +126,16 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, parts: &PlanInput) {
     }
 
     // The digest of 0.7.0 has this entry too.
-    for service in parts.services() {
+    for service in parts.services().filter(|service| !with_answers.contains(&service.owner)) {
         let clusters = &parts.policies[usize::from(service.policy.0)].clusters;
         if clusters.iter().any(|id| parts.inventory.cluster(*id).has_unequal_weights())
             && let Some(object) = settings.0.get_mut(&(SettingsSection::Services, service.owner.to_string()))
         {
             let default = Some(service.answers.max_addresses.to_string());
-            object
-                .entry("answers".into())
-                .or_insert(Setting { default, ..Setting::new("1 for unequal weights".into()) });
+            object.insert(
+                "answers".into(),
+                Setting { default, ..Setting::new("1 for unequal weights".into()) },
+            );
         }
     }
 }

@@ -274,6 +274,13 @@ fn derived_timing_counts_and_only_the_request_separates_votes() {
 #[test]
 fn digests_are_the_same_in_every_release() {
     assert_eq!(digests("path = '/healthz'"), (13163207417651767979, 5212030484701979580));
+
+    let mut files = files("", "");
+    let nodes = "node.a = ['192.0.2.1'], node.b = { addresses = ['192.0.2.2'], weight = 2 }";
+    let clusters = format!("cluster.sin = {{ place = 'Singapore', {nodes} }}\ncheck.web.kind = 'http'\n");
+    files.insert("zones/clusters.toml", &clusters);
+    files.append("zones/x.test.toml", "service.ingest.answers = 8\n");
+    assert_eq!(files.load().unwrap().plan.settings_digest(), "9a2554353431219a");
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub struct PlanInput {
     pub isolation: IsolationConfig,
     /// Load balancing settings; `None` if load is not balanced.
     pub balance: Option<balance::BalanceConfig>,
+    /// Whether the configuration turns balancing off, also between the nodes of a cluster, which needs no capacities.
+    pub is_balancing_turned_off: bool,
     /// Networks that geofeeds geolocate. They also apply to addresses that are not on the public internet.
     pub geofeed_prefixes: Vec<Prefix>,
     /// The node orders from an earlier load.

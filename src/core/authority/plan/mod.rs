@@ -113,6 +113,8 @@ pub struct Plan {
     pub isolation: IsolationConfig,
     /// Load balancing settings; `None` if load is not balanced.
     pub balance: Option<balance::BalanceConfig>,
+    /// Whether the configuration turns balancing off, also between the nodes of a cluster, which needs no capacities.
+    pub is_balancing_turned_off: bool,
     /// Identity, limits and access settings of the server.
     pub settings: AuthoritySettings,
     /// The DNSSEC keys and signatures of the zones. A new Plan has none until the server, which has the keys,
@@ -447,6 +449,7 @@ impl UnmappedPlan {
             settings,
             isolation: distrust,
             balance,
+            is_balancing_turned_off,
             previous_orders: orders,
             ..
         } = input;
@@ -606,6 +609,7 @@ impl UnmappedPlan {
             maps: Vec::new(),
             isolation: distrust,
             balance,
+            is_balancing_turned_off,
             settings,
             signing: Arc::default(),
         };
