@@ -28,9 +28,12 @@ struct NodeLoad<'c> {
 }
 
 pub(super) fn find_omitted_nodes(snapshot: &Snapshot, reports: &NodeReports<'_>) -> OmittedNodes {
-    let watermarks = snapshot.plan.balance.unwrap_or_default().watermarks;
-
     let mut omitted = OmittedNodes::new();
+    if snapshot.plan.is_balancing_turned_off {
+        return omitted;
+    }
+
+    let watermarks = snapshot.plan.balance.unwrap_or_default().watermarks;
     for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
         let previous = snapshot.rank_adjustments.omitted_nodes.get(&cluster.key);
         let nodes = select_nodes(&list_loads(cluster, pools, reports), previous, watermarks);
@@ -68,12 +71,19 @@ fn select_nodes(
     let mut rest_weight = total_weight;
     let mut rest_used: f64 = loads.iter().map(|node| node.load * node.weight).sum();
 
+    // One node that reports too little would make all others look full. Only an overloaded node relies on its report.
+    let unconfirmed_room = match loads {
+        [_, .., next, emptiest] => (next.load - emptiest.load) * emptiest.weight,
+        _ => 0.0,
+    };
+
     let mut omitted = BTreeSet::new();
     for &NodeLoad { key, load, weight } in loads {
         if 2.0 * (rest_weight - weight) < total_weight {
             continue;
         }
-        let rest_load = (rest_used - load * weight) / (rest_weight - weight);
+        let doubt = if load < watermarks.high() { unconfirmed_room } else { 0.0 };
+        let rest_load = (rest_used + doubt - load * weight) / (rest_weight - weight);
         if rest_load >= watermarks.middle() {
             break;
         }

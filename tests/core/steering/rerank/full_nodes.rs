@@ -63,6 +63,8 @@ fn full_node_gets_no_new_clients_while_the_rest_has_room() {
     let mut sim = start_all_up(&config_files(4, "[service.pinned]\nsticky = true\n"));
     for (loads, expected) in [
         ([0.69, 0.1, 0.1, 0.1], &[0, 1, 2, 3][..]),
+        ([0.72, 0.72, 0.72, 0.0], &[0, 1, 2, 3]),
+        ([0.9, 0.9, 0.9, 0.0], &[0, 1, 2, 3]),
         ([0.9, 0.89, 0.9, 0.91], &[0, 1, 2, 3]),
         ([1.0, 0.5, 0.5, 0.5], &[1, 2, 3]),
         ([0.82, 0.8, 0.8, 0.8], &[1, 2, 3]),
@@ -78,6 +80,16 @@ fn full_node_gets_no_new_clients_while_the_rest_has_room() {
     // The omitted nodes return at once if the others fail.
     mark_down(&mut sim, "sin/sin-3");
     assert_eq!(resolve(&sim, "s", 0), [0, 1, 2]);
+}
+
+#[test]
+fn no_node_is_omitted_if_balancing_is_turned_off() {
+    let mut files = config_files(4, "");
+    files.append("zones/clusters.toml", "[balance]\nenabled = false\n");
+    let mut sim = start_all_up(&files);
+
+    report(&mut sim, &[1.0, 0.5, 0.5, 0.5]);
+    assert_eq!(resolve(&sim, "s", 0), [0, 1, 2, 3]);
 }
 
 #[test]
@@ -116,6 +128,8 @@ enum Disturbance {
     Restarted,
     /// It reports 300%, whatever it carries.
     FalseReport,
+    /// It reports no load, in a cluster that is nearly full.
+    FalselyIdle,
 }
 
 struct Audience {
@@ -159,7 +173,7 @@ impl Audience {
         match self.disturbance {
             Disturbance::Weak => loads[0] *= 2.0,
             Disturbance::Busy => loads[0] += (second as f64 / 600.0).min(0.35),
-            Disturbance::Added | Disturbance::Restarted | Disturbance::FalseReport => {}
+            _ => {}
         }
         loads
     }
@@ -172,6 +186,7 @@ impl Audience {
             Disturbance::Added if second < 60 => 0.8 * self.viewers.len() as f64,
             Disturbance::Added => 0.8 * (self.viewers.len() as f64 - 3.0 * (1.0 - progress)),
             Disturbance::Restarted | Disturbance::FalseReport => self.usual_load * self.viewers.len() as f64,
+            Disturbance::FalselyIdle => 0.92 * self.viewers.len() as f64,
             Disturbance::Weak | Disturbance::Busy => {
                 (self.usual_load + 0.18 * progress) * self.viewers.len() as f64
             }
@@ -221,8 +236,10 @@ impl Audience {
 
             let mut loads = self.loads(second);
             peak = loads.iter().copied().fold(peak, f64::max);
-            if self.disturbance == Disturbance::FalseReport {
-                loads[0] = 3.0;
+            match self.disturbance {
+                Disturbance::FalseReport => loads[0] = 3.0,
+                Disturbance::FalselyIdle => loads[0] = 0.0,
+                _ => {}
             }
             self.recent_loads.push_back(loads);
             if self.recent_loads.len() > 3 {
@@ -240,21 +257,19 @@ impl Audience {
 
 #[test]
 fn no_node_is_overloaded_while_its_cluster_has_room() {
-    use Disturbance::{Added, Busy, FalseReport, Restarted, Weak};
+    use Disturbance::{Added, Busy, FalseReport, FalselyIdle, Restarted, Weak};
 
-    for disturbance in [Weak, Busy, Added, Restarted, FalseReport] {
+    for disturbance in [Weak, Busy, Added, Restarted, FalseReport, FalselyIdle] {
+        let is_harmless = matches!(disturbance, FalseReport | FalselyIdle);
         let mut peak_without_reports: f64 = 0.0;
         for seed in 0..quick_or_full(3, 20) {
             let run = |has_reports| Audience::random(&mut SeededRng::new(seed), disturbance).run(has_reports);
             let peak = run(true);
             assert!(peak <= 1.05, "{disturbance:?}, seed {seed}: a node reached {peak:.2}");
-            if peak_without_reports <= 1.05 && disturbance != FalseReport {
+            if peak_without_reports <= 1.05 && !is_harmless {
                 peak_without_reports = run(false);
             }
         }
-        assert!(
-            disturbance == FalseReport || peak_without_reports > 1.05,
-            "{disturbance:?} overloads no node"
-        );
+        assert!(is_harmless || peak_without_reports > 1.05, "{disturbance:?} overloads no node");
     }
 }
