@@ -63,7 +63,7 @@ pub struct PoolHealth {
     pub nodes: Vec<u16>,
     /// The weight of each member's node.
     pub weights: Vec<u32>,
-    /// The members from an inventory that are starting or expected to stop. The pool does not lack their weight.
+    /// The members that have not been up since they were added, or that are expected to stop. The pool does not lack their weight.
     pub(crate) transient: MemberSet,
     pub check_results: MemberMasks,
     pub overrides: OverrideMasks,

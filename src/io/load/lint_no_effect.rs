@@ -25,8 +25,8 @@ const MAX_WEIGHT_SUGGESTIONS: usize = 20;
 const MAX_LISTED_CODES: usize = 6;
 const ASN_DATABASE_HINT: &str = "add an ASN database, such as GeoLite2-ASN, to `[geoip] databases`";
 
-/// Warns about rules that match no client, node weights that are not followed, and services whose nodes are
-/// all forced down.
+/// Warns about rules that match no client, node weights that are not followed, and overrides that leave
+/// a service or a cluster too few nodes.
 pub(super) fn lint_ineffective_settings(
     plan: &Arc<Plan>,
     spans: &DefinitionSpans,
@@ -35,6 +35,7 @@ pub(super) fn lint_ineffective_settings(
     warn_unmatched_rules(plan, spans, diagnostics);
     lint_node_weights(plan, spans, diagnostics);
     warn_services_forced_down(plan, spans, diagnostics);
+    warn_withdrawn_weight(plan, spans, diagnostics);
 }
 
 /// Notes the subdivisions of a rule that no GeoIP source has, and the countries that are outside its continents.
@@ -188,7 +189,7 @@ fn is_catch_all_rule(policy: &Policy, rule: u32) -> bool {
 }
 
 /// Warns about nodes that no override excludes but that appear in no answer, because their weight is too
-/// small to get a node slot, and notes weights that long answers override.
+/// small to get a node slot.
 fn lint_node_weights(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
     let mut kinds: BTreeMap<ClusterId, BTreeSet<u16>> = BTreeMap::new();
     for group in plan.steering_groups() {
@@ -316,5 +317,31 @@ fn warn_services_forced_down(plan: &Arc<Plan>, spans: &DefinitionSpans, diagnost
         let hint =
             "remove an `override` from clusters.toml, or make another cluster available to these clients";
         diagnostics.push(Diagnostic::warning(service_span.clone(), message).with_hint(hint));
+    }
+}
+
+/// Warns about clusters that get no clients because configured overrides withdraw too much of their weight, as with spare nodes.
+fn warn_withdrawn_weight(plan: &Plan, spans: &DefinitionSpans, diagnostics: &mut Vec<Diagnostic>) {
+    let is_withdrawn =
+        |node: &Node| node.static_override.as_ref().is_some_and(|pinned| pinned.kind.is_withdrawal());
+
+    for (cluster, node_spans) in plan.inventory.clusters.iter().zip(&spans.nodes) {
+        let Some(span) = cluster.nodes.iter().position(is_withdrawn).and_then(|index| node_spans.get(index))
+        else {
+            continue;
+        };
+
+        let total: u32 = cluster.nodes.iter().map(|node| node.weight).sum();
+        let left: u32 = cluster.nodes.iter().filter(|node| !is_withdrawn(node)).map(|node| node.weight).sum();
+        let needed = cluster.min_nodes.weight_percent;
+        let is_short = left > 0 && 100.0 * f64::from(left) < needed * f64::from(total);
+        if is_short && cluster.static_override.is_none() && cluster.discovery.is_none() {
+            let message = format!(
+                "cluster `{}` always fails over because its overrides leave less than {needed}% of its weight",
+                cluster.key
+            );
+            let hint = "set `min_nodes` to a lower percentage, or drain the whole cluster";
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+        }
     }
 }

@@ -105,3 +105,31 @@ fn cluster_needs_a_tenth_of_its_weight_unless_min_nodes_is_a_percentage() {
         assert_ne!(hosts(&sim, "play"), [21], "a cluster below its minimum is the last resort");
     }
 }
+
+#[test]
+fn added_node_counts_for_the_minimum_once_it_has_been_up() {
+    let clusters = "[cluster.sin]\nplace = 'sin'\nnode.s = ['192.0.2.21']\n\
+                    [cluster.fra]\nplace = 'fra'\nnode.t = ['192.0.2.13']\n";
+    let mut sim = start(clusters, PLAY);
+    let grown = format!("{clusters}node.a = {{ addresses = ['192.0.2.11'], weight = 100 }}\n");
+
+    sim.reload(&config_files(&grown, PLAY)).unwrap();
+    fail(&mut sim, "fra/a", "web");
+    assert_eq!(hosts(&sim, "play"), [13]);
+
+    sim.bring_all_up();
+    fail(&mut sim, "fra/a", "web");
+    assert_eq!(hosts(&sim, "play"), [21]);
+}
+
+#[test]
+fn drained_spares_that_outweigh_the_rest_get_a_warning() {
+    let has_warning = |weight: u32| {
+        let clusters = format!(
+            "[cluster.fra]\nplace = 'fra'\nnode.t = ['192.0.2.13']\n\
+             node.a = {{ addresses = ['192.0.2.11'], weight = {weight}, override = {{ verdict = 'drain', why = 'spare' }} }}\n"
+        );
+        problems(&clusters, PLAY).contains("cluster `fra` always fails over")
+    };
+    assert_eq!([9, 10].map(has_warning), [false, true]);
+}
