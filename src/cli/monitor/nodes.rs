@@ -102,7 +102,6 @@ fn format_unhealthy_nodes(targets: &[TargetStatus]) -> String {
 
 /// Returns one line, or an empty string if no node is full.
 fn format_full_nodes(targets: &[TargetStatus]) -> String {
-    let full = targets.iter().filter(|target| target.is_full);
-    let nodes: BTreeSet<String> = full.map(|target| format!("{}/{}", target.cluster, target.node)).collect();
-    describe_full_nodes(&Vec::from_iter(nodes)).map_or_else(String::new, |notice| notice + "\n")
+    let notice = describe_full_nodes(targets, |target| format!("{}/{}", target.cluster, target.node));
+    notice.map_or_else(String::new, |notice| notice + "\n")
 }

@@ -1,6 +1,9 @@
 //! Describes the [omitted](PoolSnapshot::omitted) nodes, which views call full. Such a node is healthy and in rotation.
 //! It can change state several times a minute, so it causes no problem, event or history entry.
 
+use std::collections::BTreeSet;
+
+use super::status::TargetStatus;
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
 use crate::base::text::join_truncated;
 use crate::health::target::ProbeTarget;
@@ -24,11 +27,16 @@ pub(super) fn is_omitted_from(pool: &PoolSnapshot, target: &ProbeTarget) -> bool
         && !pool.sets.contains(target.spec.key.address)
 }
 
-/// Returns a sentence that names the first few `nodes`, or `None` if there are none.
-pub fn describe_full_nodes(nodes: &[String]) -> Option<String> {
-    match nodes {
+/// Returns a sentence that names the first few nodes whose addresses are all full, or `None` if there are none.
+pub fn describe_full_nodes(targets: &[TargetStatus], name: fn(&TargetStatus) -> String) -> Option<String> {
+    let mut nodes: BTreeSet<String> = targets.iter().filter(|target| target.is_full).map(name).collect();
+    if !nodes.is_empty() {
+        targets.iter().filter(|target| !target.is_full).for_each(|target| _ = nodes.remove(&name(target)));
+    }
+
+    match &Vec::from_iter(nodes)[..] {
         [] => None,
         [node] => Some(format!("{node} is full and gets no new clients")),
-        _ => Some(format!("{} are full and get no new clients", join_truncated(nodes, MAX_NAMED_NODES))),
+        nodes => Some(format!("{} are full and get no new clients", join_truncated(nodes, MAX_NAMED_NODES))),
     }
 }

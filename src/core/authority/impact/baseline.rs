@@ -335,8 +335,12 @@ impl<'s> ImpactBaseline<'s> {
                     .entry((group.route.kind, *id))
                     .or_insert_with(|| self.removed_addresses(group.route, *id, after));
                 if !removed.is_empty() && after.pool(*id, group.route).pool.status == PoolStatus::Up {
-                    score.failed_answer_share =
-                        score.failed_answer_share.max(self.failed_answer_share(group, *id, removed));
+                    score.failed_answer_share = score.failed_answer_share.max(Self::failed_answer_share(
+                        self.before,
+                        group,
+                        *id,
+                        removed,
+                    ));
                 }
             }
         }
@@ -583,7 +587,14 @@ impl<'s> ImpactBaseline<'s> {
             if assignments.cluster_share(id).combined_share(has_clients) <= 0.0 {
                 return None;
             }
-            let lost = self.failed_answer_share(group, id, &self.removed_addresses(route, id, after));
+
+            // A full node is in no answer, but its connected clients are lost with it.
+            let loses_full_node = !before.pool(id, route).omitted.is_subset(after.pool(id, route).omitted);
+            let with_full_nodes = loses_full_node.then(|| before.with_omitted_nodes());
+            let before = with_full_nodes.as_ref().unwrap_or(before);
+
+            let lost =
+                Self::failed_answer_share(before, group, id, &self.removed_addresses(route, id, after));
             let shares =
                 [(before, &group.assignments), (after, &assignments)].map(|(snapshot, assignments)| {
                     compute_node_shares(assignments, snapshot, route, id, has_clients)
@@ -616,12 +627,17 @@ impl<'s> ImpactBaseline<'s> {
 
     /// Returns the share of the answers from cluster `id` that contained one of the `removed` addresses
     /// (concatenated bytes).
-    fn failed_answer_share(&self, group: &BaselineGroup<'_>, id: ClusterId, removed: &[u8]) -> f64 {
+    fn failed_answer_share(
+        before: &Snapshot,
+        group: &BaselineGroup<'_>,
+        id: ClusterId,
+        removed: &[u8],
+    ) -> f64 {
         let mut lost = 0.0;
         let mut total = 0.0;
         let address_len = if group.route.family == IpFamily::V4 { 4 } else { 16 };
         group.assignments.for_each_answer(
-            self.before,
+            before,
             group.route,
             id,
             group.weights.has_clients,

@@ -1,6 +1,6 @@
 //! The status of clusters, their nodes, and the nodes' addresses in `/status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -237,9 +237,7 @@ impl ClusterStatus {
 
     /// Returns a phrase that names the [full](TargetStatus::is_full) nodes, if there are any.
     pub fn full_nodes_notice(&self) -> Option<String> {
-        let full = self.targets.iter().filter(|target| target.is_full);
-        let nodes: BTreeSet<String> = full.map(|target| target.node.to_string()).collect();
-        describe_full_nodes(&Vec::from_iter(nodes))
+        describe_full_nodes(&self.targets, |target| target.node.to_string())
     }
 
     /// Returns a phrase for each reason why clients are elsewhere, except for those that the states of the nodes or

@@ -74,8 +74,10 @@ fn suggest_full_node_fix(snapshot: &Snapshot, cluster: ClusterId, node: &str) ->
         return "check whether `sticky` sends it all clients of a large resolver";
     }
 
-    let mut targets = snapshot.pools[cluster].targets.iter().map(|state| &state.target);
-    if targets.any(|target| *target.spec.key.node == *node && is_target_full(snapshot, target)) {
+    // The only node with an address family stays in the answers for that.
+    let targets = snapshot.pools[cluster].targets.iter().map(|state| &state.target);
+    let mut targets = targets.filter(|target| *target.spec.key.node == *node).peekable();
+    if targets.peek().is_some() && targets.all(|target| is_target_full(snapshot, target)) {
         "look for long sessions or other work on it, because it already gets no new clients"
     } else {
         "check its capacity or add nodes, because it still gets new clients"
