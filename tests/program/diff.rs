@@ -527,7 +527,10 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
     let repo = small_example_repo();
     let dir = repo.path();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    fs::copy(root.join("zones/live.example.com.expect.toml"), dir.join(EXPECTATIONS_FILE)).unwrap();
+    let expectations = fs::read_to_string(root.join(EXPECTATIONS_FILE)).unwrap();
+    let without_roles: Vec<&str> =
+        expectations.split("\n\n").filter(|text| !text.contains("iad-ingest")).collect();
+    fs::write(dir.join(EXPECTATIONS_FILE), without_roles.join("\n\n")).unwrap();
     fs::write(
         dir.join(OTHER_ZONE_FILE),
         "@ 1h SOA ns1 hostmaster 1 1h 15m 2w 5m\n@ 1h NS ns1\nns1 1h A 192.0.2.53\n",
@@ -576,8 +579,8 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
         let report = stdout_text(&output);
         assert_eq!(output.status.code(), Some(1), "{headline}:\n{report}");
         assert!(
-            report.lines().next().unwrap().contains(headline),
-            "`{headline}` is not in the first line:\n{report}"
+            report.lines().next().is_some_and(|line| line.contains(headline)),
+            "`{headline}` is not in the first line:\n{output:?}"
         );
         run_git(dir, &["checkout", "--quiet", "."]);
     }

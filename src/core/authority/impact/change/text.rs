@@ -1,5 +1,6 @@
 //! Formats a change report as text, or as Markdown for a pull request.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::{
@@ -56,12 +57,15 @@ impl ChangeReport {
         }
 
         let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
-        if let Some(group) = lost.max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
+        if let Some(group) = lost.clone().max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
             let note = size_share(&group.unanswered).map_or_default(format_size_note);
+            // Services with different roles or policies are separate groups.
+            let alike = lost.filter(|other| format_percent(other.unanswered.share) == share);
+            let services: BTreeSet<String> = alike.flat_map(|group| group.services.clone()).collect();
             parts.push(format!(
                 "{share} of the clients of {}{note} get NO USABLE ANSWER",
-                group.format_names()
+                abbreviate_names(&Vec::from_iter(services), "service")
             ));
         }
 
