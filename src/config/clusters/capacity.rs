@@ -8,8 +8,11 @@ use steerdns_core::topology::cluster::WEIGHT_MAX;
 
 /// The prefixes of link speeds, in Mbit/s.
 const SPEED_PREFIXES: [(char, f64); 3] = [('m', 1.0), ('g', 1e3), ('t', 1e6)];
-/// What may follow the prefix. A capital `B` would mean bytes.
-const SPEED_SUFFIXES: [&str; 9] = ["bit/s", "bits/s", "Bit/s", "bps", "b/s", "bit", "bits", "bE", ""];
+/// What may follow the prefix. `B`, `B/s` and `Bps` would mean bytes.
+const SPEED_SUFFIXES: &[&str] = &[
+    "bit/s", "bits/s", "Bit/s", "bit/sec", "bits/sec", "bps", "b/s", "b", "bit", "bits", "bE", "be", "BE",
+    "E", "",
+];
 const SPEED_MAX_MBITS: f64 = 1e12;
 
 #[derive(Clone, Debug)]
@@ -101,7 +104,7 @@ fn list_node_capacities(cluster: &RawCluster) -> Result<Vec<u64>, (String, &'sta
     if cluster.discovery.is_some() {
         return Err((
             "the cluster has an `inventory`".into(),
-            "use `weight` and `capacity_per_node` with an inventory",
+            "use `capacity_per_node`, and a separate cluster for each size of machine",
         ));
     }
 
