@@ -49,14 +49,8 @@ fn weight_too_small_for_a_slot_is_reported_with_the_minimum_weight() {
 }
 
 #[test]
-fn weights_that_long_answers_override_get_a_note() {
-    assert_eq!(
-        load_diagnostics(&with_last_weight(50), "answers = 8\n"),
-        "small/clusters.toml:11:24: note: the weight of node `fra-1` requests 40% of the clients of cluster \
-         `fra`, but the node gets at most 33% because each answer has 3 addresses (set `answers = 1` on the \
-         services that use this cluster; clients then have no second address to fall back to)\n"
-    );
-    assert_eq!(load_diagnostics(CLUSTERS, "answers = 8\n"), "");
+fn weights_take_effect_in_long_answers_and_get_no_note() {
+    assert_eq!(load_diagnostics(&with_last_weight(50), "answers = 8\n"), "");
     assert_eq!(load_diagnostics(&with_last_weight(50), ""), "");
 }
 

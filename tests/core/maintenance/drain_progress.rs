@@ -182,7 +182,8 @@ fn longest_ttl_covers_exposed_names_fallbacks_and_cnames() {
     };
     assert_eq!(max_ttl_secs(&play("edge", 30), "lhr"), 0);
     let expose = "expose = { names = \"clusters\", check = \"edge\", ttl = \"90s\" }\n";
-    assert_eq!(max_ttl_secs(&format!("{expose}{}", play("edge", 30)), "sin"), 90);
+    let capped = max_ttl_secs(&format!("{expose}{}", play("edge", 30)), "sin");
+    assert_eq!(capped, 30, "a cluster's hostname has at most the TTL of its services");
     assert_eq!(
         max_ttl_secs(&format!("{}all_down = {{ fallback = \"lhr\" }}\n", play("edge", 30)), "lhr"),
         30

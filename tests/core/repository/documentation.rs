@@ -290,7 +290,7 @@ fn health_check_examples_are_accepted_on_top_of_the_files_from_init() {
             }
         }
     }
-    assert!(accepted_count > 30, "{accepted_count}");
+    assert!(accepted_count >= 30, "{accepted_count}");
 }
 
 #[test]

@@ -84,14 +84,10 @@ fn new_node_takes_clients_only_once_it_is_up_and_moves_no_others() {
 }
 
 #[test]
-fn unequal_weights_shorten_answers_unless_answers_is_set() {
-    for (service, expected) in [("", 0.9), ("answers = 8\n", 0.5)] {
-        let files = configure(&[9, 1], service);
-        let share = client_shares(&files)[0];
-        assert!((share - expected).abs() < 0.03, "{service:?}: {share}");
-        let diagnostics = files.load().unwrap().diagnostics;
-        let has_note = diagnostics.iter().any(|diagnostic| diagnostic.message.contains("weight"));
-        assert_eq!(has_note, expected == 0.5, "{service:?}");
+fn unequal_weights_hold_with_any_answer_size() {
+    for service in ["", "answers = 8\n"] {
+        let share = client_shares(&configure(&[9, 1], service))[0];
+        assert!((share - 0.9).abs() < 0.03, "{service:?}: {share}");
     }
     assert_eq!(sample_answers(&start(&configure(&[3, 3], "")))[0].len(), 2);
 }
