@@ -7,6 +7,7 @@ use super::checks::add_composite_check;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
+use crate::schema::DEFAULT_TTL_SECS;
 use steerdns_core::health::check::{CompositeCheck, HealthCheck, may_serve_browsers};
 use steerdns_core::topology::cluster::{CheckId, ClusterId, Inventory};
 
@@ -47,7 +48,7 @@ pub(super) fn follow_services(
 
         let followed_ttl = followed.iter().filter_map(|check| service_checks.get(check)).min();
         if let Some(ttl_secs) = followed_ttl.or_else(|| service_checks.values().min()) {
-            hostname.ttl_secs = hostname.ttl_secs.min(*ttl_secs);
+            hostname.ttl_secs = hostname.ttl_secs.min(DEFAULT_TTL_SECS.max(*ttl_secs));
         }
     }
 }
