@@ -56,9 +56,9 @@ impl ImplausibleLoadTracker {
             let gets_clients = shed_share.is_none_or(|share| share.fraction <= MAX_SHED_FRACTION);
 
             for (check, readings) in collect_readings(cluster, pools, reports) {
-                let mut by_load: Vec<&CounterReading> = readings.values().collect();
+                let mut by_load: Vec<&CounterReading> = readings.values().flatten().collect();
                 by_load.sort_by(|a, b| a.load.total_cmp(&b.load));
-                let typical = by_load[by_load.len() / 2];
+                let Some(&typical) = by_load.get(by_load.len() / 2) else { continue };
 
                 for (node, reading) in &readings {
                     let source = (Arc::clone(&cluster.key), Arc::clone(node), Arc::clone(check));
@@ -66,8 +66,11 @@ impl ImplausibleLoadTracker {
                     if typical.load >= BUSY_LOAD {
                         let gets_clients =
                             gets_clients && !snapshot.rank_adjustments.is_node_omitted(&cluster.key, node);
-                        history.update(reading, typical, gets_clients, elapsed);
-                        if history.implausible_time >= FILL_TIME {
+                        match reading {
+                            Some(reading) => history.update(reading, typical, gets_clients, elapsed),
+                            None => history.await_first_rate(gets_clients, elapsed),
+                        }
+                        if reading.is_some() && history.implausible_time >= FILL_TIME {
                             implausible.insert(source.clone());
                         }
                     }
@@ -98,6 +101,15 @@ impl ImplausibleLoadTracker {
 }
 
 impl CounterHistory {
+    /// A counter that has never moved has no rate for a while. Its node fills in that time too.
+    fn await_first_rate(&mut self, gets_clients: bool, elapsed: Duration) {
+        if self.has_been_plausible {
+            *self = CounterHistory { has_been_plausible: true, ..CounterHistory::default() };
+        } else if gets_clients {
+            self.implausible_time += elapsed;
+        }
+    }
+
     fn update(
         &mut self,
         own: &CounterReading,
@@ -127,22 +139,21 @@ impl CounterHistory {
     }
 }
 
-/// Returns the rates of the nodes that get their full share of the clients, by check and node key.
+/// Returns the rates, if any, of the nodes that get their full share of the clients, by check and node key.
 fn collect_readings<'p>(
     cluster: &Cluster,
     pools: &'p ClusterPools,
     reports: &NodeReports<'_>,
-) -> BTreeMap<&'p Arc<str>, BTreeMap<&'p Arc<str>, CounterReading>> {
+) -> BTreeMap<&'p Arc<str>, BTreeMap<&'p Arc<str>, Option<CounterReading>>> {
     let mut readings: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for target in pools.targets.iter().map(|state| &state.target) {
         let key = &target.spec.key;
         let node = usize::from(target.node);
-        if target.spec.check.kind.reads_counter()
-            && pools.pools.iter().any(|pool| pool.slots[node] == SLOTS)
-            && let Some(load) = reports.check_load(key)
+        if target.spec.check.kind.reads_counter() && pools.pools.iter().any(|pool| pool.slots[node] == SLOTS)
         {
             let weight = cluster.nodes[node].weight.into();
-            readings.entry(&key.check).or_default().insert(&key.node, CounterReading { load, weight });
+            let reading = reports.check_load(key).map(|load| CounterReading { load, weight });
+            readings.entry(&key.check).or_default().insert(&key.node, reading);
         }
     }
     readings

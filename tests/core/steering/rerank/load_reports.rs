@@ -445,6 +445,20 @@ fn frozen_or_misplaced_counter_does_not_hide_a_full_cluster() {
 }
 
 #[test]
+fn counter_that_never_moves_is_ignored_a_minute_after_the_start() {
+    let mut server = start_with_counters();
+    server.probed.remove(&("sin", "traffic"));
+    server.probed.extend([(("sin/sin-2", "traffic"), 0.6), (("sin/sin-3", "traffic"), 0.6)]);
+    server.run(25);
+
+    server.probed.insert(("sin/sin-1", "traffic"), 0.0);
+    server.run(30);
+    assert!(implausible_nodes(&server).is_empty());
+    server.run(10);
+    assert_eq!(implausible_nodes(&server), ["sin-1"]);
+}
+
+#[test]
 fn idle_node_is_believed_if_its_cluster_is_quiet_or_it_is_new_or_has_no_counter() {
     for (has_counters, others, own, seconds) in [
         (true, 0.0, 0.0, 120),
