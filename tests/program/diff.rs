@@ -566,7 +566,7 @@ fn lost_answers_fail_the_gate_and_appear_in_the_first_line() {
             "ingest-backup.live.example.com. AAAA and 3 other names are NO LONGER SERVED",
         ),
         (&[(OTHER_ZONE_FILE, None)], "zone other.example.com. is NO LONGER SERVED"),
-        (&[(EXPECTATIONS_FILE, None)], "no clients move to another cluster; 2 guarantees BROKEN"),
+        (&[(EXPECTATIONS_FILE, None)], "no clients move to another cluster; 1 guarantee BROKEN"),
     ];
     for (edits, headline) in cases {
         for (file, text) in edits {
