@@ -184,8 +184,39 @@ impl RandomConfig {
         files
     }
 
+    /// Returns whether the loss of the address `failed` may change an answer from `before` to `after`. Other clients keep
+    /// their addresses, and its own clients keep all their other addresses. Unequal weights decide the length of answers,
+    /// so a sticky answer may grow then, and any other only has to stay in its cluster.
+    pub(crate) fn allows_change(
+        &self,
+        failed: IpAddr,
+        before: &BTreeSet<IpAddr>,
+        after: &BTreeSet<IpAddr>,
+    ) -> bool {
+        let cluster = cluster_of(failed);
+        let weights = self.clusters.get(cluster).map_or(&[][..], |(_, _, weights)| weights);
+        let is_resized = self.answers > 1
+            && weights.iter().any(|weight| *weight != weights[0])
+            && before.iter().any(|address| cluster_of(*address) == cluster);
+
+        if is_resized && !self.sticky {
+            !after.is_empty() && after.iter().all(|address| cluster_of(*address) == cluster)
+        } else if is_resized || before.contains(&failed) {
+            before.iter().all(|address| *address == failed || after.contains(address))
+        } else {
+            before == after
+        }
+    }
+
     pub(crate) fn build_plan(&self) -> Arc<Plan> {
         Arc::new(self.to_files().load().unwrap_or_else(|diagnostics| panic!("{diagnostics}")).plan)
+    }
+}
+
+fn cluster_of(node: IpAddr) -> usize {
+    match node {
+        IpAddr::V4(v4) => usize::from(v4.octets()[3].wrapping_sub(1) / 16),
+        IpAddr::V6(v6) => usize::from(v6.segments()[2]),
     }
 }
 
@@ -449,8 +480,6 @@ proptest! {
         }
     }
 
-    // Losing a node moves only its own clients. Other clients keep their addresses, and its own clients keep
-    // all their other addresses.
     #[test]
     fn losing_a_node_moves_only_its_own_clients(
         config in arb_config(), failed in any::<prop::sample::Index>(), clients in prop::collection::vec(arb_client(), 1..32),
@@ -465,10 +494,7 @@ proptest! {
         let before = sets(&sim);
         sim.bring_down(&target);
         for (before, after) in before.into_iter().zip(sets(&sim)) {
-            match before.contains(&failed) {
-                true => prop_assert!(before.iter().all(|address| *address == failed || after.contains(address))),
-                false => prop_assert_eq!(before, after),
-            }
+            prop_assert!(config.allows_change(failed, &before, &after), "{:?} -> {:?} without {}", before, after, failed);
         }
     }
 

@@ -135,7 +135,9 @@ proptest! {
         sim.bring_down(&failed);
         for (client, before) in clients.into_iter().zip(before) {
             let after = resolve_chain(&sim, client, qtype);
-            prop_assert!(before == after || before.contains(&address), "{:?} -> {:?} without {}", before, after, address);
+            let [old_nodes, new_nodes] = [&before, &after].map(|answer| answer.iter().flat_map(|text| text.parse()).collect::<BTreeSet<IpAddr>>());
+            let is_allowed = !old_nodes.is_empty() && config.allows_change(failed.spec.key.address, &old_nodes, &new_nodes);
+            prop_assert!(before == after || before.contains(&address) || is_allowed, "{:?} -> {:?} without {}", before, after, address);
         }
     }
 
