@@ -86,6 +86,7 @@ fn timed_step(
     model.with_input(|input| {
         let start = Instant::now();
         let summary = balance.step(input, Duration::from_secs(1));
+        balance.choose_seconds(input, Duration::from_secs(1));
         (start.elapsed(), summary)
     })
 }

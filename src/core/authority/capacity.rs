@@ -32,13 +32,19 @@ pub(super) struct CapacityTracker {
 struct NodeAvailability {
     /// The fraction that is in rotation.
     available: f64,
+    /// The lowest and the highest of the fractions that are in rotation for each kind of pool.
+    range: (f64, f64),
     /// The fraction that has been up at some time.
     started: f64,
 }
 
 impl CapacityTracker {
-    /// The result is indexed by cluster ID.
-    pub(super) fn compute_availability(&mut self, snapshot: &Snapshot) -> Vec<ClusterAvailability> {
+    /// The result is indexed by cluster ID. `node_load` returns a node's reported utilization.
+    pub(super) fn compute_availability(
+        &mut self,
+        snapshot: &Snapshot,
+        node_load: impl Fn(&Cluster, &Node) -> Option<f64>,
+    ) -> Vec<ClusterAvailability> {
         let plan = &*snapshot.plan;
         // For each cluster, the pool kinds that use it, with their demand.
         let mut kinds: Vec<Vec<(usize, f64)>> = vec![Vec::new(); plan.inventory.clusters.len()];
@@ -50,7 +56,8 @@ impl CapacityTracker {
         let previous = std::mem::take(&mut self.started_capacities);
         let mut clusters = Vec::new();
         for ((cluster, pools), kinds) in plan.inventory.clusters.iter().zip(&snapshot.pools).zip(kinds) {
-            let nodes = compute_node_availability(plan, cluster, pools, &kinds);
+            let mut nodes = compute_node_availability(plan, cluster, pools, &kinds);
+            measure_partly_available_nodes(cluster, &mut nodes, |node| node_load(cluster, node));
             let mut availability = self.combine_nodes(cluster, &nodes, previous.get(&cluster.key).copied());
             // A cluster that no pool uses counts with its full configured capacity, and so does one that has
             // no dynamic addresses yet.
@@ -124,8 +131,45 @@ pub(super) fn capacity_in_rotation(snapshot: &Snapshot, id: ClusterId) -> Option
     Some(if capacity > 0.0 { capacity } else { configured })
 }
 
+/// A node that is down for only some services or in one address family has its whole link for the others. Its load, next to
+/// that of the other nodes, shows whether it has lost the clients that matter.
+fn measure_partly_available_nodes(
+    cluster: &Cluster,
+    nodes: &mut [NodeAvailability],
+    node_load: impl Fn(&Node) -> Option<f64>,
+) {
+    if nodes.iter().all(|node| node.range.0 == node.range.1) {
+        return;
+    }
+
+    let loads: Vec<Option<f64>> = cluster.nodes.iter().map(node_load).collect();
+    let mean_load = |is_included: fn(&NodeAvailability) -> bool| {
+        let included =
+            nodes.iter().zip(&loads).filter(|(node, _)| is_included(node)).filter_map(|(_, load)| *load);
+        let count = included.clone().count();
+        (count > 0).then(|| included.sum::<f64>() / count as f64)
+    };
+    let Some(full_load) =
+        mean_load(|node| node.range.0 == 1.0).or_else(|| mean_load(|node| node.range.1 > 0.0))
+    else {
+        return;
+    };
+
+    for (node, load) in nodes.iter_mut().zip(loads) {
+        let (lowest, highest) = node.range;
+        if let Some(load) = load
+            && lowest < highest
+        {
+            node.started = 1.0;
+            if full_load > 0.0 {
+                node.available = (load / full_load).clamp(lowest, highest);
+            }
+        }
+    }
+}
+
 /// A node's health can differ by kind of pool, so the fractions are means weighted by traffic. `kinds` has
-/// the index and traffic of each kind.
+/// the index and traffic of each kind. A pool that accepts no clients does not count, unless none does.
 fn compute_node_availability(
     plan: &Plan,
     cluster: &Cluster,
@@ -134,7 +178,11 @@ fn compute_node_availability(
 ) -> Vec<NodeAvailability> {
     // For each node, the demand that it serves, that it has been up for, and that it has addresses for.
     let mut sums = vec![[0.0_f64; 3]; cluster.nodes.len()];
-    for &(kind, demand) in kinds {
+    let mut ranges = vec![(1.0_f64, 0.0_f64); cluster.nodes.len()];
+    let is_open = |kind: usize| pools.pools.get(kind).is_some_and(|pool| pool.pool.open_slots != 0);
+    let is_any_open = kinds.iter().any(|(kind, _)| is_open(*kind));
+
+    for &(kind, demand) in kinds.iter().filter(|(kind, _)| is_open(*kind) || !is_any_open) {
         let family = plan.pool_kinds[kind].family;
         let pool = pools.pools.get(kind);
         let has_been_up = pool.filter(|pool| !pool.never_up.is_empty()).map(|pool| {
@@ -144,7 +192,9 @@ fn compute_node_availability(
             // A node that is down in one family still serves clients of the other.
             if node.addresses.iter().any(|address| IpFamily::from_address(address.ip) == family) {
                 let slots = pool.and_then(|pool| pool.slots.get(index)).copied().unwrap_or(0);
-                *available += demand * f64::from(slots) / f64::from(SLOTS);
+                let fraction = f64::from(slots) / f64::from(SLOTS);
+                *available += demand * fraction;
+                ranges[index] = (ranges[index].0.min(fraction), ranges[index].1.max(fraction));
                 if slots > 0 || has_been_up.as_ref().is_none_or(|has_been_up| has_been_up[index] > 0) {
                     *started += demand;
                 }
@@ -152,13 +202,17 @@ fn compute_node_availability(
             }
         }
     }
-    let to_fractions = |([available, started, total], node): ([f64; 3], &Node)| match total > 0.0 {
-        true => NodeAvailability { available: available / total, started: started / total },
-        // The machine may serve with its other address, so an unused one is not lost capacity.
-        false if !kinds.is_empty() && cluster.unpaired_family(node).is_some() => {
-            NodeAvailability { available: 0.0, started: 0.0 }
+
+    let mut nodes = Vec::new();
+    for (([available, started, total], range), node) in sums.into_iter().zip(ranges).zip(&cluster.nodes) {
+        if total > 0.0 {
+            nodes.push(NodeAvailability { available: available / total, range, started: started / total });
+            continue;
         }
-        false => NodeAvailability { available: 0.0, started: 1.0 },
-    };
-    sums.into_iter().zip(&cluster.nodes).map(to_fractions).collect()
+
+        // The machine may serve with its other address, so an unused one is not lost capacity.
+        let is_unused = !kinds.is_empty() && cluster.unpaired_family(node).is_some();
+        nodes.push(NodeAvailability { available: 0.0, range: (0.0, 0.0), started: f64::from(!is_unused) });
+    }
+    nodes
 }

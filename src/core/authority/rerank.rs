@@ -7,8 +7,10 @@ mod implausible_loads;
 mod missing_loads;
 mod omitted_nodes;
 mod overloads;
+pub mod quality_moves;
 mod remap;
 pub mod reports;
+mod reserves;
 pub mod shedding;
 
 use std::collections::HashMap;
@@ -22,9 +24,10 @@ use self::overloads::OverloadTracker;
 use self::remap::PlanRemap;
 pub(crate) use self::remap::remap_reranking;
 use self::reports::{ClusterReports, NodeReports};
+use self::reserves::{FinishedStep, ReserveTracker};
 use crate::authority::capacity::{CapacityTracker, ClusterAvailability};
 use crate::authority::plan::{Plan, ServiceGroup};
-use crate::authority::snapshot::{PoolSnapshot, Snapshot};
+use crate::authority::snapshot::Snapshot;
 use crate::health::quality::{PathQualityByFamily, ReportedLoad};
 use crate::steering::balance::balancer::{LoadBalancer, PreviousList};
 use crate::steering::balance::demand::LearnedDemand;
@@ -32,15 +35,17 @@ use crate::steering::balance::input::{BalanceInput, ClusterCapacity, RANKS_MAX, 
 use crate::steering::balance::output::{
     BalanceRole, BalanceSummary, ClusterBalance, StartRanks, share_if_modified,
 };
+use crate::steering::balance::second_choice::SecondChoices;
 use crate::steering::balance::settings::BalanceConfig;
-use crate::steering::choose::PoolStatus;
 use crate::steering::client_classes::RankedList;
+use crate::steering::failover_load::NOTICEABLE_SHARE;
 use crate::steering::rerank::{
     PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank, sort_slots_by_rank,
 };
+use crate::steering::reserve::ReserveLevel;
 use crate::steering::rules::Policy;
 use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{Cluster, ClusterId};
+use crate::topology::cluster::{Cluster, ClusterId, Node};
 
 /// Computes the current order of the ranked lists, and holds the history that dampens changes.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +54,11 @@ pub struct Reranker {
     balancer: Option<LoadBalancer>,
     last_step: Option<Instant>,
     capacity_tracker: CapacityTracker,
+    reserve_tracker: ReserveTracker,
+    /// By group and list.
+    second_choices: Vec<Vec<Option<Arc<SecondChoices>>>>,
+    /// Predictions do not cover backup names, and so need no second choices.
+    is_prediction: bool,
     overload_tracker: OverloadTracker,
     missing_load_tracker: MissingLoadTracker,
     implausible_load_tracker: ImplausibleLoadTracker,
@@ -109,6 +119,32 @@ impl Reranker {
         Reranker { restored_demand: learned, ..Reranker::default() }
     }
 
+    pub(crate) fn for_prediction() -> Reranker {
+        Reranker { is_prediction: true, ..Reranker::default() }
+    }
+
+    /// Returns `snapshot`, which has a simulated change, with the answers that follow the next step. `measurements` are
+    /// those of the last one.
+    pub fn predict_next_step(
+        mut self,
+        mut snapshot: Snapshot,
+        measurements: &RerankMeasurements,
+    ) -> Snapshot {
+        let Some(now) = self.last_step else { return snapshot };
+        self.is_prediction = true;
+
+        // Each step opens one level of reserves.
+        for _ in 0..=ReserveLevel::ALL.len() {
+            let adjustments = self.rerank_lists(&snapshot, measurements, now);
+            let is_final = adjustments.open_reserves == snapshot.rank_adjustments.open_reserves;
+            snapshot.assume_adjustments(adjustments);
+            if is_final {
+                break;
+            }
+        }
+        snapshot
+    }
+
     /// Continues the alert of an earlier run about the missing load of `cluster`. An alert about a check continues only if
     /// the configuration still has a `load`.
     pub fn restore_missing_load(&mut self, cluster: Arc<str>, source: LoadSourceKind) {
@@ -125,7 +161,7 @@ impl Reranker {
     pub fn has_unbalanced_failover(&self, snapshot: &Snapshot) -> bool {
         let clusters = self.open_slots.iter().zip(&snapshot.pools);
         let mut pools = clusters.flat_map(|(before, pools)| before.iter().zip(&pools.pools));
-        self.balancer.is_some() && pools.any(|(before, pool)| *before != 0 && open_slots(pool) == 0)
+        self.balancer.is_some() && pools.any(|(before, pool)| *before != 0 && pool.pool.open_slots == 0)
     }
 
     /// Updates the path penalties, advances the load balancer by one step, and returns the resulting
@@ -136,8 +172,11 @@ impl Reranker {
         measurements: &RerankMeasurements,
         now: Instant,
     ) -> RankAdjustments {
+        let reports = NodeReports::new(snapshot, &measurements.loads, now);
+        let node_load =
+            |cluster: &Cluster, node: &Node| Some(reports.get(&cluster.key, &node.key)?.utilization);
         let availability = match snapshot.plan.balance {
-            Some(_) => self.capacity_tracker.compute_availability(snapshot),
+            Some(_) => self.capacity_tracker.compute_availability(snapshot, node_load),
             None => Vec::new(),
         };
         let capacities: Vec<_> = availability.iter().map(|cluster| cluster.nominal_capacity).collect();
@@ -191,8 +230,7 @@ impl Reranker {
 
         let elapsed =
             self.last_step.replace(now).map(|last| now.saturating_duration_since(last)).unwrap_or_default();
-        let reports = NodeReports::new(snapshot, &measurements.loads, now);
-        let balance = self.balance_load(snapshot, &availability, &lists, &reports, elapsed);
+        let balance = self.balance_load(snapshot, &availability, &lists, &reports, elapsed, now);
         let groups = self.build_reranked_groups(&plan, lists);
 
         if reranking.penalties.iter().all(is_all_zero) {
@@ -206,11 +244,16 @@ impl Reranker {
         let shares = plan.inventory.clusters.iter().zip(summary.shed_shares);
         let shed_shares =
             shares.filter_map(|(cluster, share)| Some((Arc::clone(&cluster.key), share?))).collect();
+        let is_spread_limited = summary.spread_limits.iter().any(|limit| *limit < SLOTS)
+            && plan.steering_groups().iter().any(|group| has_spread_answers(&plan, group));
         let overloads = self.overload_tracker.update(snapshot, &reports, elapsed);
         RankAdjustments {
             groups,
             cluster_balances: summary.clusters,
             shortage: summary.shortage,
+            open_reserves: self.reserve_tracker.open_reserves(),
+            second_choices: std::mem::take(&mut self.second_choices),
+            spread_limits: if is_spread_limited { summary.spread_limits } else { Vec::new() },
             shed_shares,
             overloads: overloads.clusters,
             full_nodes: overloads.nodes,
@@ -240,6 +283,7 @@ impl Reranker {
         });
         if self.pending_remap.is_none() {
             self.balancer = plan.balance.map(LoadBalancer::new);
+            self.reserve_tracker = ReserveTracker::default();
             let restored = std::mem::take(&mut self.restored_demand);
             if let Some(balancer) = self.balancer.as_mut()
                 && !restored.is_empty()
@@ -268,12 +312,16 @@ impl Reranker {
         penalized: &[Vec<PenalizedList>],
         reports: &NodeReports<'_>,
         elapsed: Duration,
+        now: Instant,
     ) -> Option<BalanceSummary> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
 
-        self.open_slots =
-            snapshot.pools.iter().map(|pools| pools.pools.iter().map(open_slots).collect()).collect();
+        self.open_slots = snapshot
+            .pools
+            .iter()
+            .map(|pools| pools.pools.iter().map(|pool| pool.pool.open_slots).collect())
+            .collect();
         let mut clusters = Vec::new();
         for ((cluster, open), availability) in
             plan.inventory.clusters.iter().zip(&self.open_slots).zip(availability)
@@ -290,16 +338,25 @@ impl Reranker {
             });
         }
 
+        let largest_demand = plan.steering_groups().iter().map(|group| group.demand).fold(0.0, f64::max);
         let mut lists = Vec::new();
         for ((group, penalized), weights) in plan.steering_groups().iter().zip(penalized).zip(&self.weights) {
+            let is_spread = has_spread_answers(plan, group);
             for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
                 let len = balanced_len(list);
-                let base_list = WeightedList::new(
+                let mut base_list = WeightedList::new(
                     &list.clusters[..len],
                     &list.costs_ms[..len],
                     *weight,
                     usize::from(group.kind),
-                )?;
+                )?
+                .with_tiers(&list.tiers);
+                if group.demand <= NOTICEABLE_SHARE * largest_demand {
+                    base_list = base_list.into_minor();
+                }
+                if is_spread {
+                    base_list = base_list.into_spread();
+                }
                 lists.push(match &penalized.current {
                     Some(current) => base_list.with_current_costs(&current.costs_ms, &current.order)?,
                     None => base_list,
@@ -318,7 +375,21 @@ impl Reranker {
             balancer.migrate(remap.settings, &input, &lists, &remap.clusters);
         }
 
-        Some(balancer.step(&input, elapsed))
+        let mut summary = balancer.step(&input, elapsed);
+        if self.reserve_tracker.update(FinishedStep {
+            snapshot,
+            balancer,
+            input: &input,
+            summary: &summary,
+            now,
+        }) {
+            summary.discard_shortage();
+        }
+
+        if !self.is_prediction {
+            self.second_choices = split_by_group(plan, balancer.choose_seconds(&input, elapsed));
+        }
+        Some(summary)
     }
 
     /// Combines the `penalized` lists with the balancer's choice of the cluster that clients try first.
@@ -367,8 +438,10 @@ fn balanced_len(list: &RankedList) -> usize {
     if list.reachable_len() > 0 { list.reachable_len() } else { list.clusters.len() }
 }
 
-fn open_slots(pool: &PoolSnapshot) -> u64 {
-    if pool.pool.status == PoolStatus::Up { pool.pool.open_slots } else { 0 }
+/// `rows` is empty, or has one entry for each list of each group.
+fn split_by_group<T: Clone>(plan: &Plan, mut rows: &[T]) -> Vec<Vec<T>> {
+    let groups = plan.steering_groups().iter();
+    groups.map_while(|group| Some(rows.split_off(..group_lists(plan, group).len())?.to_vec())).collect()
 }
 
 /// Returns the penalties in ms, by group and cluster. They are frozen while the server `is_isolated`.
@@ -433,11 +506,13 @@ impl PenalizedList {
     /// Reorders `list` after adding `penalty_ms` to each cluster's cost. `ranks` is scratch space with one
     /// entry per cluster.
     fn new(list: &RankedList, penalty_ms: impl Fn(ClusterId) -> f32, ranks: &mut [usize]) -> PenalizedList {
-        let costs_ms = list.clusters.iter().zip(&list.costs_ms).take(RANKS_MAX);
-        let costs_ms = costs_ms.map(|(id, cost)| cost + penalty_ms(*id)).collect();
         let (order, sorted_ms) = rerank(list, penalty_ms);
         list.clusters.iter().enumerate().for_each(|(rank, id)| ranks[usize::from(id.0)] = rank);
-        let sorted = order.as_deref().unwrap_or(&list.clusters).iter().take(balanced_len(list));
+        let sorted = order.as_deref().unwrap_or(&list.clusters).iter();
+
+        let mut costs_ms = list.costs_ms.clone();
+        sorted.clone().zip(&sorted_ms).for_each(|(id, cost)| costs_ms[ranks[usize::from(id.0)]] = *cost);
+        let sorted = sorted.take(balanced_len(list));
         let by_cost = sorted.filter_map(|id| u8::try_from(ranks[usize::from(id.0)]).ok()).collect();
         PenalizedList {
             order,
@@ -503,6 +578,10 @@ fn find_list_origins(
 fn group_policy<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p Policy {
     let service = plan.service(group.services[0]);
     plan.policy(service.policy)
+}
+
+fn has_spread_answers(plan: &Plan, group: &ServiceGroup) -> bool {
+    group.services.iter().any(|id| plan.service(*id).spread_answers > 1)
 }
 
 fn group_lists<'p>(plan: &'p Plan, group: &ServiceGroup) -> &'p [RankedList] {

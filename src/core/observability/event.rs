@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::publisher::changes::MembershipEvent;
+use crate::authority::rerank::quality_moves::QualityEvent;
 use crate::authority::rerank::shedding::SheddingEvent;
 use crate::base::time::format_display_time;
 use crate::health::isolation_detector::TargetFraction;
@@ -70,9 +71,18 @@ pub enum EventPayload {
         start: Option<Duration>,
     },
     /// A cluster recovered and is awaiting manual failback, or its clients failed back.
-    Failback { cluster: String, held_back: bool },
+    Failback {
+        cluster: String,
+        held_back: bool,
+    },
     /// A cluster started or stopped sending new clients elsewhere because of its load.
     Shedding(SheddingEvent),
+    /// A cluster's client limit was set or lowered, or was lifted if `percent` is `None`.
+    Limit {
+        cluster: String,
+        percent: Option<u32>,
+    },
+    Quality(QualityEvent),
     /// An RTT table started or stopped reporting a network path as blocked or slow.
     Path {
         #[serde(flatten)]
@@ -297,6 +307,20 @@ impl EventPayload {
                 format!("clients are failing back to cluster {cluster}")
             }
             EventPayload::Shedding(event) => describe_shedding(event),
+            EventPayload::Limit { cluster, percent: Some(percent) } => format!(
+                "cluster {cluster} failed or slowed down after taking on clients, and was limited to {percent}% of them"
+            ),
+            EventPayload::Limit { cluster, .. } => {
+                format!("the client limit of cluster {cluster} was lifted")
+            }
+            EventPayload::Quality(QualityEvent { cluster, penalty_ms: Some(ms) }) => {
+                format!(
+                    "the path to cluster {cluster} has slowed down; its penalty of {ms} ms moves clients to other clusters"
+                )
+            }
+            EventPayload::Quality(QualityEvent { cluster, .. }) => {
+                format!("path quality no longer moves clients away from cluster {cluster}")
+            }
             EventPayload::Rejected { commit, occasion } => match occasion {
                 RejectionOccasion::Startup => {
                     "the configuration was rejected at startup; running the last known good configuration"

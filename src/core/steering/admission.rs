@@ -42,6 +42,8 @@ const MIN_STEP: u8 = 2;
 const SLOWNESS_PERIOD: Duration = Duration::from_mins(3);
 /// Failures that are closer together than this are simultaneous. The clients of one cannot have caused the other.
 const SIMULTANEOUS_FAILURE_WINDOW: Duration = Duration::from_secs(4);
+/// A failure this soon after a pool's return may have been caused by its clients.
+const EARLY_FAILURE_PERIOD: Duration = Duration::from_mins(1);
 /// A limit that lasts this long is reported as a problem.
 pub(crate) const PROLONGED_AFTER: Duration = Duration::from_mins(5);
 
@@ -118,6 +120,8 @@ pub(crate) struct PoolAdmission {
     changed_at: Option<Instant>,
     /// How many times in a row the pool failed soon after it returned.
     flaps: u8,
+    /// How many of the last of them came within the [`EARLY_FAILURE_PERIOD`].
+    early_failures: u8,
     /// When the last of these failures occurred.
     flapped_at: Option<Instant>,
     /// When the pool last returned to rotation, or failed without leaving it.
@@ -188,6 +192,12 @@ impl PoolAdmission {
     /// Returns whether the pool is in rotation, but has a limit or is in slow start.
     pub(crate) fn is_partly_open(&self) -> bool {
         (1..SLOTS).contains(&self.slots)
+    }
+
+    /// Returns whether the limit rests on more than a precaution, so that it is not a [reserve](super::reserve): the pool
+    /// has slowed down, or has failed early twice. One such failure may be a second restart.
+    pub(crate) fn is_limit_confirmed(&self) -> bool {
+        self.limit.is_some_and(|limit| limit.slow_at.is_some() || self.flaps.min(self.early_failures) >= 2)
     }
 
     /// Returns `None` unless the pool is in rotation with a limit.
@@ -310,6 +320,8 @@ impl PoolAdmission {
         if self.last_slots > 0 && !is_same_failure && !hold_down.initial.is_zero() {
             self.before_flap = (self.flaps, self.limit);
             self.flaps = self.flaps.saturating_add(1);
+            let is_early = is_within(self.returned_at, EARLY_FAILURE_PERIOD, now);
+            self.early_failures = if is_early { self.early_failures.saturating_add(1) } else { 0 };
             self.flapped_at = Some(now);
             self.returned_at = Some(now);
             self.halve_limit(hold_down.duration_after_flaps(self.flaps.into()), now);

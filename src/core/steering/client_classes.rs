@@ -33,6 +33,9 @@ pub struct RankedList {
     pub is_unlocated: bool,
     /// The number of clusters at the end of the list that its clients cannot reach.
     pub unreachable_count: u16,
+    /// The *tier* of each cluster, ascending: a rule ranks it before all clusters of later tiers, whatever they cost.
+    /// Empty if no rule orders the list.
+    pub tiers: Box<[u8]>,
 }
 
 impl RankedList {
@@ -41,6 +44,10 @@ impl RankedList {
     #[inline]
     pub(crate) fn reachable_len(&self) -> usize {
         self.clusters.len().saturating_sub(self.unreachable_count.into())
+    }
+
+    pub(crate) fn tier_at(&self, rank: usize) -> u8 {
+        self.tiers.get(rank).copied().unwrap_or(0)
     }
 
     /// Returns the mean RTT from the list's clients to `cluster`, if it is known.
@@ -391,6 +398,7 @@ impl ListCostSum {
             if total.path_weight > 0.0 { (total.path_ms / total.path_weight) as f32 } else { f32::INFINITY }
         };
         RankedList {
+            tiers: self.class.tiers(self.order.len()),
             clusters: self.order.into_iter().map(|position| ranker.cluster_at(position)).collect(),
             costs_ms: self.totals.iter().map(|total| (total.cost_ms / self.segment_count) as f32).collect(),
             path_ms: self.totals.iter().map(mean_path_ms).collect(),

@@ -40,7 +40,7 @@ impl PolicyMap {
     /// Writes everything except the prefix maps.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.lists.len() as u32);
-        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count } in
+        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count, tiers } in
             &self.lists
         {
             out.write_u16(clusters.len() as u16);
@@ -53,6 +53,8 @@ impl PolicyMap {
             });
             out.write_u8((*is_unlocated).into());
             out.write_u16(*unreachable_count);
+            out.write_u16(tiers.len() as u16);
+            out.write_bytes(tiers);
         }
 
         self.exact.encode(out);
@@ -143,7 +145,9 @@ fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
     };
     let is_unlocated = reader.read_u8()? != 0;
     let unreachable_count = reader.read_u16()?;
-    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count })
+    let tier_count = reader.read_u16()?;
+    let tiers = reader.read_bytes(tier_count.into())?.into();
+    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count, tiers })
 }
 
 /// Writes the prefix length, the address length in bytes (4 or 16), and the address.

@@ -20,6 +20,7 @@
 //! node_assignment   node slot -> the nodes of a pool
 //! slow_start        how many slots a recovering cluster or node has regained
 //! admission         failures and slow responses of a recovered cluster -> a limit on its slots
+//! reserve           the precautions that yield while clients fit nowhere else
 //! pool              health checks, overrides and slow starts of a pool's members -> its state for a service
 //! fail_open         how the nodes fail -> their ranks in a total outage
 //! ttl_cap           suspect addresses, upcoming overrides and failing open -> a lower TTL
@@ -55,6 +56,7 @@ pub(crate) mod prefix_match;
 pub mod rank;
 pub mod ranker;
 pub mod rerank;
+pub mod reserve;
 mod rtt_lookup;
 mod rule_index;
 pub mod rules;

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use super::admission::SlotBounds;
 use super::choose::{PoolAvailability, PoolStatus};
+use super::reserve::ReserveLevel;
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
 use super::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
@@ -80,6 +81,7 @@ pub struct PoolHealth {
     pub(crate) is_dynamic: bool,
     /// When the pool failed, if it requires manual failback.
     pub failed_at: Option<Instant>,
+    pub(crate) reserve_level: ReserveLevel,
 }
 
 /// Everything about one member that the state of a pool depends on, for the services that use the member.
@@ -160,6 +162,25 @@ impl PoolHealth {
             is_dynamic: cluster.writer.is_some(),
             ..PoolHealth::default()
         }
+    }
+
+    /// Returns `false` if [`PoolHealth::with_open_reserves`] cannot change the pool's `state`.
+    pub(crate) fn may_have_reserves(&self, state: &PoolState) -> bool {
+        let is_restricted = !self.slow_starts.is_empty()
+            || self.bounds.max < SLOTS
+            || state.availability.status == PoolStatus::BelowMinNodes
+            || !self.check_results.held_down.is_empty();
+        is_restricted && !self.is_dynamic
+    }
+
+    /// The `slow` members stay in their slow start. A cold cache may report a low load while it struggles.
+    pub(crate) fn with_open_reserves(&self, reserve_level: ReserveLevel, slow: MemberSet) -> PoolHealth {
+        let mut opened = PoolHealth { reserve_level, ..self.clone() };
+        if reserve_level >= ReserveLevel::SlowStart {
+            opened.slow_starts.retain(|(member, _)| slow.contains(*member));
+            opened.bounds.max = SLOTS;
+        }
+        opened
     }
 
     pub(crate) fn state_for_all_members(&self) -> PoolState {
@@ -244,7 +265,9 @@ impl PoolHealth {
         let held_down = match is_below_needed {
             true => results.held_down,
             // A client limit assumes all nodes, whose hold-downs end at different times.
-            false if self.bounds.is_limited => results.held_down - results.mostly_failing,
+            false if self.bounds.is_limited || self.reserve_level >= ReserveLevel::HoldDown => {
+                results.held_down - results.mostly_failing
+            }
             false => MemberSet::EMPTY,
         };
 
@@ -272,11 +295,14 @@ impl PoolHealth {
         };
 
         let is_up = status == PoolStatus::Up;
+        let is_needed = self.reserve_level >= ReserveLevel::BelowMinNodes
+            && !accepting.is_empty()
+            && self.failed_at.is_none();
         // Nodes that an operator forces up get their clients back immediately.
         let awaiting_failback = if is_up && !up.intersects(forced) { self.failed_at } else { None };
         let mut state = PoolState {
             availability: PoolAvailability {
-                open_slots: if is_up { self.open_slots(up, selected, min_nodes) } else { 0 },
+                open_slots: if is_up || is_needed { self.open_slots(up, selected, min_nodes) } else { 0 },
                 status,
                 is_limited: self.bounds.is_limited,
             },
@@ -409,6 +435,7 @@ impl PoolHealth {
             slow_starts: _,
             upcoming: _,
             suspects: _,
+            reserve_level: _,
         } = self;
 
         PoolMemberHealth {

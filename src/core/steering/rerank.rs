@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::balance::output::{ClusterBalance, ShedShare, StartRanks};
+use super::balance::second_choice::SecondChoices;
 use super::client_classes::RankedList;
+use super::reserve::OpenReserves;
 use super::rules::QualityWeight;
 use super::slots::SLOTS;
 use crate::topology::cluster::ClusterId;
@@ -160,6 +162,11 @@ pub struct RankAdjustments {
     pub cluster_balances: Vec<ClusterBalance>,
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
+    pub open_reserves: OpenReserves,
+    /// By group and list. Empty without load reports.
+    pub second_choices: Vec<Vec<Option<Arc<SecondChoices>>>>,
+    /// By cluster, for how many slots it may be an additional address of `spread_answers`. Empty if none is limited.
+    pub spread_limits: Vec<u8>,
     /// The clusters that shed clients, by key.
     pub shed_shares: BTreeMap<Arc<str>, ShedShare>,
     /// The reported utilization of each cluster that is far above its capacity or stays full, by key. Also set
@@ -199,6 +206,13 @@ impl RankAdjustments {
         self.groups.get(usize::from(group))?.lists.get(list as usize)?.as_ref()
     }
 
+    /// Returns the cluster that the load balancer expects a slot to get if its current one fails. It may be ten seconds
+    /// old, and so be closed, or be the current one.
+    pub(crate) fn second_choice(&self, group: u16, list: u32, slot: u8) -> Option<ClusterId> {
+        let choices = self.second_choices.get(usize::from(group))?.get(list as usize)?.as_ref()?;
+        Some(choices[usize::from(slot % SLOTS)])
+    }
+
     /// Returns the penalty in ms. `vantage` is the region nearest to the clients; `None` selects the
     /// penalties that are not specific to one.
     pub fn penalty_for(&self, vantage: Option<u8>, group: u16, cluster: ClusterId) -> f32 {
@@ -214,21 +228,28 @@ impl RankAdjustments {
     }
 }
 
-/// Adds each cluster's penalty to its cost and sorts by the sums. Returns the new order (`None` if unchanged)
-/// and the sums in that order.
+/// Adds each cluster's penalty to its cost, and sorts each [tier](RankedList::tiers) by the sums. Returns the new order
+/// (`None` if unchanged) and the sums in that order, raised so that they never decrease.
 pub(crate) fn rerank(
     list: &RankedList,
     penalty_ms: impl Fn(ClusterId) -> f32,
 ) -> (Option<Box<[ClusterId]>>, Box<[f32]>) {
-    let costs = list.clusters.iter().zip(&list.costs_ms).map(|(id, cost)| (cost + penalty_ms(*id), *id));
-    let mut costs: Vec<(f32, ClusterId)> = costs.collect();
-    let is_sorted = costs.is_sorted_by(|a, b| a.0 <= b.0);
+    let entries = list.clusters.iter().zip(&list.costs_ms).enumerate();
+    let mut entries: Vec<(u8, f32, ClusterId)> =
+        entries.map(|(rank, (id, cost))| (list.tier_at(rank), cost + penalty_ms(*id), *id)).collect();
+    let is_sorted = entries.is_sorted_by_key(|(tier, cost, _)| (*tier, *cost));
     if !is_sorted {
         // The sort is stable, so clusters with equal costs keep their order.
-        costs.sort_by(|a, b| a.0.total_cmp(&b.0));
+        entries.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
     }
-    let order = (!is_sorted).then(|| costs.iter().map(|(_, id)| *id).collect());
-    (order, costs.iter().map(|(cost, _)| *cost).collect())
+
+    let order = (!is_sorted).then(|| entries.iter().map(|(_, _, id)| *id).collect());
+    let mut highest = f32::MIN;
+    let costs_ms = entries.iter().map(|(_, cost, _)| {
+        highest = highest.max(*cost);
+        highest
+    });
+    (order, costs_ms.collect())
 }
 
 #[cfg(test)]
@@ -253,6 +274,14 @@ mod tests {
         assert_eq!(order(20.0), (None, [30.0, 30.0, 60.0].into()), "equal costs keep their order");
         assert_eq!(order(21.0), (Some(vec![1, 0, 2]), [30.0, 31.0, 60.0].into()));
         assert_eq!(order(200.0).0, Some(vec![1, 2, 0]));
+    }
+
+    #[test]
+    fn penalty_reorders_only_clusters_of_the_same_tier() {
+        let list = RankedList { tiers: [0, 1, 1].into(), ..list_with_costs(&[10.0, 10.0, 60.0]) };
+        let order = |penalized: u16| rerank(&list, |id| if id.0 == penalized { 200.0 } else { 0.0 });
+        assert_eq!(order(0), (None, [210.0; 3].into()));
+        assert_eq!(order(1), (Some([0, 2, 1].map(ClusterId).into()), [10.0, 60.0, 210.0].into()));
     }
 
     #[test]

@@ -118,8 +118,7 @@ pub(crate) fn bucket_fraction(buckets: &Range<u16>) -> f64 {
 }
 
 /// Moves the reachable ones of `clusters` to the front; both parts keep their order. A cluster that now precedes one with a lower
-/// cost gets that cost, as clusters that a rule prefers do. Otherwise any latency penalty would sort the list
-/// again and undo the split.
+/// cost or tier gets that value, so that sorting the list again does not undo the split.
 fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     let mut ranks: Vec<usize> = (0..list.clusters.len()).collect();
     ranks[..list.reachable_len()].sort_by_key(|rank| !clusters.contains(&list.clusters[*rank]));
@@ -128,7 +127,13 @@ fn promote_clusters(list: &RankedList, clusters: &[ClusterId]) -> RankedList {
     for rank in (1..costs_ms.len()).rev() {
         costs_ms[rank - 1] = costs_ms[rank - 1].min(costs_ms[rank]);
     }
+    let mut tiers: Box<[u8]> = ranks.iter().filter_map(|rank| list.tiers.get(*rank).copied()).collect();
+    for rank in (1..tiers.len()).rev() {
+        tiers[rank - 1] = tiers[rank - 1].min(tiers[rank]);
+    }
+
     RankedList {
+        tiers,
         clusters: ranks.iter().map(|rank| list.clusters[*rank]).collect(),
         costs_ms,
         path_ms: reorder(&list.path_ms),

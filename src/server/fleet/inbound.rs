@@ -7,7 +7,6 @@ use tokio::sync::oneshot;
 
 use super::Fleet;
 use crate::error::{ReplySender, SHUTTING_DOWN};
-use crate::overrides::OverrideEffect;
 use crate::requests::PublisherRequest;
 use crate::requests::git_sync::GitSyncCommand;
 use steerdns_core::fleet::commands::{CommandEnvelope, FleetCommand, SignedCommand};
@@ -112,7 +111,7 @@ impl Fleet {
             CommandEffect::Override(change) => {
                 let effect =
                     self.shared.requests.call(|reply| PublisherRequest::FleetOverride(change, reply)).await;
-                effect.map(OverrideEffect::into_message).map_err(|error| error.message)
+                effect.map(|effect| effect.into_message(&self.shared.stats)).map_err(|error| error.message)
             }
             CommandEffect::Challenge(write) => {
                 self.shared.committer.commit_legacy(vec![write]).await.ok_or(SHUTTING_DOWN)?;

@@ -217,7 +217,8 @@ impl ServerHandle {
 
         let change = effect.change.clone();
         let write = effect.write.take();
-        let message = tokio::task::spawn_blocking(move || effect.into_message());
+        let stats = Arc::clone(&self.context.stats);
+        let message = tokio::task::spawn_blocking(move || effect.into_message(&stats));
         let replication = match fleet_guard {
             Some(fleet_guard) => {
                 fleet_guard

@@ -29,6 +29,6 @@ impl ServerHandle {
         let simulated =
             self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
         let simulated = simulated.unwrap_or_else(|| Err(shutting_down()))?;
-        Ok(simulated.into_preview(action, &self.context.stats.cluster_shares(), self.fleet.get().is_some()))
+        Ok(simulated.into_preview(action, &self.context.stats, self.fleet.get().is_some()))
     }
 }

@@ -5,7 +5,6 @@ use std::time::{Instant, SystemTime};
 use crate::state_writer::StateWriter;
 use steerdns_config::text::duration;
 use steerdns_core::authority::publisher::Publisher;
-use steerdns_core::authority::publisher::changes::ClientLimitEvent;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector};
 use steerdns_io::state::{self, FAILBACKS_FILE};
 
@@ -40,17 +39,4 @@ pub(crate) fn persist_failbacks(state_writer: &StateWriter, publisher: &Publishe
     let stored = publisher.failbacks().to_stored(Instant::now());
     let now = SystemTime::now();
     state_writer.enqueue(FAILBACKS_FILE, move |state_dir| state::write_failbacks(state_dir, &stored, now));
-}
-
-pub(crate) fn log_client_limit(ClientLimitEvent { cluster, share }: &ClientLimitEvent) {
-    match share {
-        Some(share) => tracing::warn!(
-            %cluster,
-            "cluster {cluster} failed or slowed down after taking on clients, and was limited to {:.0}% of them",
-            100.0 * share
-        ),
-        None => tracing::info!(
-            %cluster, "the client limit of cluster {cluster} was lifted"
-        ),
-    }
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::error::ReplySender;
 use crate::state_writer::{StateWriter, WriteHandle};
+use crate::stats::ServerStats;
 use steerdns_config::clusters::selectors::{SelectorError, resolve_selector};
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
@@ -86,12 +87,17 @@ impl OverrideEffect {
 
     /// Returns the reply: what changed, where clients move, and any warnings. This compares the snapshots,
     /// and can be slow.
-    pub(crate) fn into_message(self) -> String {
+    pub(crate) fn into_message(self, stats: &ServerStats) -> String {
         let OverrideEffect {
             summary, predecessor, snapshots, mut warnings, removes_last_node, change, ..
         } = self;
+        let snapshots = snapshots.map(|snapshots| {
+            let [before, after] = *snapshots;
+            [before, stats.state.predict_balancing(after)]
+        });
+
         let mut movers = "clients";
-        if !removes_last_node && let Some([before, after]) = snapshots.as_deref() {
+        if !removes_last_node && let Some([before, after]) = &snapshots {
             let unserved = describe_unserved_clients(before, after);
             if unserved.is_some() {
                 movers = "clients that may use another cluster";

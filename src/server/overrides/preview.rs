@@ -8,6 +8,7 @@ use super::{
     MAX_LISTED_CLUSTERS, MAX_LISTED_TARGETS, count_selected_machines, describe_new_last_resorts,
     describe_unserved_clients, prepare_change,
 };
+use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::estimate::{EstimatedMove, estimate_failover};
 use steerdns_core::authority::publisher::Publisher;
@@ -41,11 +42,15 @@ impl SimulatedOverride {
     pub(crate) fn into_preview(
         self,
         action: OverrideAction,
-        shares: &ClusterShares,
+        stats: &ServerStats,
         is_fleet_wide: bool,
     ) -> OverridePreview {
         let SimulatedOverride { change, snapshots, mut warnings, mut notes, removes_last_node } = self;
-        let [before, after] = &*snapshots;
+        let [before, after] = *snapshots;
+        let before = &before;
+        let after = &stats.state.predict_balancing(after);
+        let shares = &stats.cluster_shares();
+
         let inventory = &before.plan.inventory;
         let (moves, share_basis) = predict_moves(before, after, shares);
         if share_basis == ClusterShareBasis::AddressSpace && !moves.is_empty() {

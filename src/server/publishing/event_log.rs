@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::overrides::failback;
 use crate::stats::ServerStats;
 use steerdns_config::text::duration;
 use steerdns_core::authority::publisher::changes::StateChanges;
@@ -53,7 +52,10 @@ pub(crate) fn report_state_changes(changes: &StateChanges, stats: &ServerStats, 
     for event in &changes.failbacks {
         emit(EventPayload::Failback { cluster: event.cluster.to_string(), held_back: event.is_held_back });
     }
-    changes.client_limits.iter().for_each(failback::log_client_limit);
+    for event in &changes.client_limits {
+        let percent = event.share.map(|share| (100.0 * share).round() as u32);
+        emit(EventPayload::Limit { cluster: event.cluster.to_string(), percent });
+    }
     changes.memberships.iter().cloned().map(EventPayload::Inventory).for_each(emit);
 
     for isolation in &changes.isolation {

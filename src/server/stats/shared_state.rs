@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use steerdns_core::authority::export::secondaries::{LaggingSecondary, SecondaryMonitor};
 use steerdns_core::authority::plan::Plan;
-use steerdns_core::authority::rerank::RerankMeasurements;
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::health::clock_skew::ClockSkewDetector;
@@ -57,6 +57,8 @@ pub(crate) struct SharedState {
     pub(crate) write_errors: WriteErrorTracker,
     /// The current load balance and path measurements.
     pub(super) balance: Mutex<Option<Arc<BalanceStats>>>,
+    /// Only the balancer task changes it.
+    reranker: Mutex<Reranker>,
     /// How far probes and verdicts are behind schedule.
     pub(super) probe_lag: Mutex<ProbeLag>,
     /// The state of the tracked git repository, if any.
@@ -77,6 +79,7 @@ pub(super) struct BalanceStats {
     pub(super) plan: Arc<Plan>,
     pub(super) reranking: Arc<RankAdjustments>,
     pub(super) paths: Vec<PathQualityByFamily>,
+    regional_paths: Vec<Vec<PathQualityByFamily>>,
     loads: Arc<[ReportedLoad]>,
 }
 
@@ -97,6 +100,7 @@ impl SharedState {
             lagging_secondaries: Mutex::default(),
             write_errors: WriteErrorTracker::default(),
             balance: Mutex::default(),
+            reranker: Mutex::default(),
             probe_lag: Mutex::new(ProbeLag::new(now)),
             repository: Mutex::default(),
             alerts: Arc::default(),
@@ -180,15 +184,38 @@ impl SharedState {
         &self,
         plan: &Arc<Plan>,
         reranking: &Arc<RankAdjustments>,
-        RerankMeasurements { paths, loads, .. }: RerankMeasurements,
+        RerankMeasurements { paths, regional_paths, loads }: RerankMeasurements,
     ) {
         let balance = BalanceStats {
             plan: Arc::clone(plan),
             reranking: Arc::clone(reranking),
             paths,
+            regional_paths,
             loads: loads.into(),
         };
         *lock_ignore_poison(&self.balance) = Some(Arc::new(balance));
+    }
+
+    pub(crate) fn lock_reranker(&self) -> MutexGuard<'_, Reranker> {
+        lock_ignore_poison(&self.reranker)
+    }
+
+    /// Returns `snapshot`, which has a simulated change, as the load balancer would adjust it. This takes as long as a
+    /// balancing step.
+    pub(crate) fn predict_balancing(&self, snapshot: Snapshot) -> Snapshot {
+        let balance = lock_ignore_poison(&self.balance).clone();
+        let Some(balance) = balance else { return snapshot };
+        if balance.loads.is_empty() || !Arc::ptr_eq(&balance.plan, &snapshot.plan) {
+            return snapshot;
+        }
+
+        let measurements = RerankMeasurements {
+            paths: balance.paths.clone(),
+            regional_paths: balance.regional_paths.clone(),
+            loads: balance.loads.to_vec(),
+        };
+        let reranker = self.lock_reranker().clone();
+        reranker.predict_next_step(snapshot, &measurements)
     }
 
     /// Returns the reports of the balancer's last step.

@@ -14,6 +14,7 @@ use crate::process::threads::delaying_interval;
 use crate::state_writer::StateWriter;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
+use steerdns_core::authority::rerank::quality_moves::QualityMoveTracker;
 use steerdns_core::authority::rerank::shedding::SheddingTracker;
 use steerdns_core::authority::rerank::{
     LoadSourceKind, RerankMeasurements, Reranker, collect_learned_demand,
@@ -67,7 +68,9 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             reranker.restore_missing_load(Arc::clone(cluster), source);
         }
     }
+    *stats.state.lock_reranker() = reranker;
     let mut shedding = SheddingTracker::default();
+    let mut quality_moves = QualityMoveTracker::default();
 
     let mut latencies_saved_at = Instant::now();
     let mut loads_saved_at = Instant::now();
@@ -77,7 +80,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         tokio::select! {
             _ = tick.tick() => {}
             () = published.notified() => {
-                if !reranker.has_unbalanced_failover(&snapshot_cell.load()) {
+                if !stats.state.lock_reranker().has_unbalanced_failover(&snapshot_cell.load()) {
                     continue;
                 }
             }
@@ -95,12 +98,13 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
         }
 
         if stats.state.has_operator_reloaded.swap(false, Ordering::Relaxed) {
-            reranker.forget_past_reports();
+            stats.state.lock_reranker().forget_past_reports();
         }
 
         let snapshot = arc_swap::Guard::into_inner(snapshot_cell.load());
         let plan = Arc::clone(&snapshot.plan);
         let step_quality = Arc::clone(&quality);
+        let step_stats = Arc::clone(&stats);
         let fleet = fleet.get().cloned();
         // Run on a blocking thread, because a step is slow with many ranked lists.
         let step = tokio::task::spawn_blocking(move || {
@@ -113,24 +117,26 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
                 let config = snapshot.plan.balance.unwrap_or_default();
                 fleet.update(|member, time| member.publish_probed_loads(&loads, &config, time));
             }
-            let rerankings = reranker.rerank_lists(&snapshot, &measurements, now);
-            (reranker, snapshot, measurements, rerankings)
+            let rerankings = step_stats.state.lock_reranker().rerank_lists(&snapshot, &measurements, now);
+            (snapshot, measurements, rerankings)
         });
 
-        let Ok((returned_reranker, snapshot, measurements, rerankings)) = step.await else {
+        let Ok((snapshot, measurements, rerankings)) = step.await else {
             tracing::error!("the load balancer failed unexpectedly and was reset; this is a bug");
-            reranker = Reranker::default();
+            *stats.state.lock_reranker() = Reranker::default();
             // Clear the active rerankings, because nothing else would undo them.
             if !requests.send_event(PublisherEvent::Reranked(plan, Arc::default())).await {
                 break;
             }
             continue;
         };
-        reranker = returned_reranker;
 
         for event in shedding.update(&snapshot, &rerankings.shed_shares, &measurements.loads, Instant::now())
         {
             stats.events().publish(unix_now(), &EventPayload::Shedding(event));
+        }
+        for event in quality_moves.update(&plan, &rerankings) {
+            stats.events().publish(unix_now(), &EventPayload::Quality(event));
         }
 
         let last = &snapshot.rank_adjustments;
@@ -140,6 +146,9 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
             || rerankings.omitted_nodes != last.omitted_nodes
+            || rerankings.open_reserves != last.open_reserves
+            || rerankings.second_choices != last.second_choices
+            || rerankings.spread_limits != last.spread_limits
             || rerankings.shed_shares != last.shed_shares
             || rerankings.implausible_loads != last.implausible_loads
             || rerankings.missing_loads != last.missing_loads

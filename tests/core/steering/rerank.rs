@@ -10,6 +10,7 @@ mod load_reports;
 mod path_trouble;
 mod platform;
 mod recovery;
+mod reserves;
 mod surges;
 
 use std::collections::BTreeMap;
@@ -488,7 +489,7 @@ fn down_cluster_does_not_lower_estimated_demand_in_any_capacity_unit() {
 }
 
 #[test]
-fn partly_down_or_draining_node_counts_with_its_remaining_capacity() {
+fn node_keeps_its_capacity_for_its_other_family_but_not_while_it_drains() {
     let clusters = CLUSTERS.replace("[\"192.0.2.21\"]", "[\"192.0.2.21\", \"2001:db8::21\"]");
     let mut files = config_files_with_clusters(&clusters, "", "");
     files.append("zones/x.test.toml", "ipv6 = \"far\"\n");
@@ -502,7 +503,7 @@ fn partly_down_or_draining_node_counts_with_its_remaining_capacity() {
         sim.bring_down(&target);
     }
     rerank_for(&mut sim, &mut reranker, &no_data, 1);
-    assert_eq!(cluster_balance(&sim, "jkt").capacity, 50.0);
+    assert_eq!(cluster_balance(&sim, "jkt").capacity, 100.0);
     let sin = sim.select_targets("sin", None).remove(0);
     sim.record_detail(&sin, ProbeDetail::Drain(true));
     rerank_for(&mut sim, &mut reranker, &no_data, 1);

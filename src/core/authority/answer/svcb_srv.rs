@@ -182,7 +182,8 @@ pub(super) fn answer_binding(
     }
     let chosen_count = ranked.len;
     if let Some(steering) = each_family().find(|steering| steering.choice.is_some()) {
-        for &next in snapshot.current_ranking(steering.route, &steering.mapping).0 {
+        let second = snapshot.second_choice(steering.route, &steering.mapping);
+        for &next in second.iter().chain(snapshot.current_ranking(steering.route, &steering.mapping).0) {
             if ranked.len < chosen_count + usize::from(binding_answer.binding.extra_clusters)
                 && steering.is_cluster_open(snapshot, next)
             {

@@ -11,7 +11,7 @@ use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::dns::wire::name::Name;
 use crate::health::verdict::Verdict;
-use crate::steering::choose::{ChoiceReason, ClusterChoice, PoolStatus};
+use crate::steering::choose::{ChoiceReason, ClusterChoice};
 use crate::steering::client::AddressSource;
 use crate::steering::slow_start::SlowStart;
 use crate::topology::cluster::{ClusterId, FAMILY_ADDRESSES_MAX, IpFamily};
@@ -126,7 +126,7 @@ impl NodeRanker<'_> {
         let assignment = &plan.assignments[usize::from(cluster.0)][self.family() as usize];
         let chosen = self.chosen.filter(|choice| choice.cluster == cluster);
         // A player that is still on a drained cluster must not fail over to its other nodes.
-        let has_answer = chosen.is_some() || pool.pool.status == PoolStatus::Up || current_node.is_none();
+        let has_answer = chosen.is_some() || pool.pool.is_up_or_needed() || current_node.is_none();
         let choice = chosen.unwrap_or(ClusterChoice { cluster, reason: ChoiceReason::Next });
         let answer = self.snapshot.addresses_in_pools(
             self.pools,

@@ -334,7 +334,7 @@ impl<'s> ImpactBaseline<'s> {
                 let removed = removed
                     .entry((group.route.kind, *id))
                     .or_insert_with(|| self.removed_addresses(group.route, *id, after));
-                if !removed.is_empty() && after.pool(*id, group.route).pool.status == PoolStatus::Up {
+                if !removed.is_empty() && after.pool(*id, group.route).pool.is_up_or_needed() {
                     score.failed_answer_share = score.failed_answer_share.max(Self::failed_answer_share(
                         self.before,
                         group,

@@ -253,6 +253,22 @@ pub fn find_displacements(snapshot: &Snapshot, client_groups: &[ClientGroup]) ->
     find_displacements_in(AddressSpace::Public, snapshot, client_groups)
 }
 
+/// Like [`find_displacements`], for the service groups with these indexes, and including private networks. Each result
+/// comes with the index of its group.
+pub(crate) fn find_group_displacements(
+    snapshot: &Snapshot,
+    indexes: impl Iterator<Item = usize>,
+) -> Vec<(usize, DisplacedClients)> {
+    let mut wanted: BTreeSet<usize> = indexes.collect();
+    let routes = snapshot.plan.distinct_routes().filter(|route| route.is_serving());
+    let routes = routes.filter(|route| wanted.remove(&usize::from(route.group)));
+    let groups: Vec<ClientGroup> = routes.map(ClientGroup::from_route).collect();
+
+    let spaces = [AddressSpace::Public, AddressSpace::Private].into_iter();
+    let displaced = spaces.flat_map(|space| find_displacements_in(space, snapshot, &groups));
+    displaced.map(|clients| (usize::from(groups[clients.client_group].route.group), clients)).collect()
+}
+
 pub(super) fn find_displacements_in(
     space: AddressSpace,
     snapshot: &Snapshot,
@@ -401,7 +417,7 @@ impl<'s> ListClients<'s> {
         if let Some(named) = self.clients.cname_cluster {
             // A generated name keeps its cluster while that is up. If IPv4 is down too, the CNAME's shift has the clients.
             let ipv4 = self.service.first_queried().cluster_state(self.pools, named).pool;
-            return pool.status != PoolStatus::Up && ipv4.status != PoolStatus::Down;
+            return !pool.is_up_or_needed() && ipv4.status != PoolStatus::Down;
         }
 
         let is_reranked = snapshot.rank_adjustments.reranked_list(route.group, self.clients.list.1).is_some();

@@ -56,7 +56,7 @@ pub struct ClusterEstimate {
     pub cluster: ClusterId,
     /// The cluster's share of the clients that change cluster, 0..=1.
     pub share: f64,
-    /// The cluster's load before rebalancing, as a fraction of its capacity. `None` if load balancing is
+    /// The cluster's load once the clients have moved, as a fraction of its capacity. `None` if load balancing is
     /// disabled, or if this cluster or one that loses clients to it does not report load.
     pub utilization: Option<f64>,
 }

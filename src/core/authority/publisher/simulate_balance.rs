@@ -119,7 +119,7 @@ impl SimulatedBalancer {
         let mut balancer = SimulatedBalancer {
             settings,
             reporting: load_reporting_clusters(&before.plan),
-            reranker: Reranker::default(),
+            reranker: Reranker::for_prediction(),
             cluster_loads: baseline.cluster_loads(before),
             now,
         };
@@ -164,12 +164,13 @@ impl SimulatedBalancer {
                 && last.iter().zip(&reranking.cluster_balances).all(|(last, share)| {
                     (last.home_demand - share.home_demand).abs() <= DEMAND_TOLERANCE * share.capacity
                 });
-            let has_moves = reranking.groups != snapshot.rank_adjustments.groups;
+            let has_moves = reranking.groups != snapshot.rank_adjustments.groups
+                || reranking.open_reserves != snapshot.rank_adjustments.open_reserves;
             stable_steps = if is_demand_stable && !has_moves { stable_steps + 1 } else { 0 };
 
             // The capacities of the nodes that are up.
             capacities = reranking.cluster_balances.iter().map(|share| share.capacity).collect();
-            snapshot.rank_adjustments = Arc::new(reranking);
+            snapshot.assume_adjustments(reranking);
             // As on a server, the first step after a failure comes before any report shows its effect.
             if has_moves || step == 0 {
                 self.cluster_loads = baseline.cluster_loads(&snapshot);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::authority::snapshot::{ClusterPools, PoolSnapshot};
 use crate::dns::wire::name::Name;
-use crate::steering::choose::PoolStatus;
 use crate::steering::failover_load::{AnswersByService, NOTICEABLE_SHARE};
 use crate::steering::rerank::RankAdjustments;
 use crate::topology::cluster::ClusterId;
@@ -56,9 +55,9 @@ impl SpareCapacity<'_> {
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_alternative = |other: &ClusterId| {
             *other != id
-                && self.pool(*other, kind).is_some_and(|pool| {
-                    pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0 && !pool.is_mostly_failing
-                })
+                && self
+                    .pool(*other, kind)
+                    .is_some_and(|pool| pool.pool.open_slots != 0 && !pool.is_mostly_failing)
         };
         let has_taken_over =
             self.pool(id, kind).is_some_and(|pool| pool.is_mostly_failing && pool.pool.open_slots == 0);

@@ -199,6 +199,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         groups,
         cluster_balances: shares,
         shortage: short,
+        open_reserves: reranking.open_reserves.clone(),
         shed_shares: reranking.shed_shares.clone(),
         overloads: reranking.overloads.clone(),
         full_nodes: reranking.full_nodes.clone(),

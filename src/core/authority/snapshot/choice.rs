@@ -11,6 +11,7 @@
 //! | | client limits | [`crate::steering::admission`], applied by `publisher/admission.rs` |
 //! | | manual failback | [`crate::health::failback`], applied by `publisher/failback.rs` |
 //! | | mostly failing pools | [`crate::steering::pool::PoolHealth::routed_state`], `publisher/spare_capacity.rs` |
+//! | | reserves | [`crate::steering::reserve`], opened by `rerank/reserves.rs` |
 //! | ranking | `only`, shares, `prefer`, RTT or distance, path quality, load | [`Snapshot::current_ranking`] |
 //! | cluster | the first cluster in the best tier | [`choose::choose_cluster`] |
 //! | outage | the other family, the fallback, failing open | [`super::outage`] |
@@ -27,9 +28,7 @@ use super::{ClusterPools, Snapshot};
 use crate::authority::dynamic::nodes::NodeSet;
 use crate::authority::plan::services::OwnerKind;
 use crate::authority::plan::{ClientMapping, RouteAnswer, RouteRole, ServiceRoute};
-use crate::steering::choose::{
-    self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability, PoolStatus,
-};
+use crate::steering::choose::{self, ChoiceReason, ClusterChoice, NoClusterReason, PoolAvailability};
 use crate::steering::client_classes::RankedList;
 use crate::topology::cluster::ClusterId;
 
@@ -60,7 +59,8 @@ impl Snapshot {
         let (list, first) = self.current_ranking(route, mapping);
         let reachable = &list[..mapping.list.reachable_len()];
         let fallback = route.all_down.fallback_cluster();
-        let backup = choose::choose_backup(reachable, first, fallback, mapping.slot, |id| {
+        let second = self.second_choice(route, mapping);
+        let backup = choose::choose_backup(reachable, first, second, fallback, mapping.slot, |id| {
             lookup_pool(pools, route, id)
         });
         Ok(backup.unwrap_or(primary))
@@ -137,7 +137,7 @@ impl Snapshot {
             None => lookup_pool(pools, route, id),
         };
         if let OwnerKind::Cluster(cluster) = owner_kind
-            && pool(route, cluster).status == PoolStatus::Up
+            && pool(route, cluster).is_up_or_needed()
         {
             return Ok(ClusterChoice { cluster, reason: ChoiceReason::First });
         }
@@ -178,6 +178,15 @@ impl Snapshot {
     ) -> bool {
         let pool = pools[cluster].pool(route.kind).pool;
         !self.plan.inventory.cluster(cluster).is_external() && pool.accepts_slot(mapping.slot)
+    }
+
+    /// See [`RankAdjustments::second_choice`](crate::steering::rerank::RankAdjustments::second_choice).
+    pub(crate) fn second_choice(
+        &self,
+        route: &ServiceRoute,
+        mapping: &ClientMapping<'_>,
+    ) -> Option<ClusterId> {
+        self.rank_adjustments.second_choice(route.group, mapping.list_index, mapping.slot)
     }
 
     /// Returns the client's current ranked list and the index to try first, which is 0 unless load balancing

@@ -47,6 +47,7 @@ pub(crate) struct Division<'s> {
     start_ranks: &'s StartRanks,
     divided_slots: &'s [u8; SLOTS as usize],
     resolver_slot: u8,
+    second_choice: Option<ClusterId>,
     max_addresses: u8,
 }
 
@@ -94,6 +95,11 @@ impl<'s> ServiceView<'s> {
             start_ranks: reranked.start_ranks.as_deref()?,
             divided_slots,
             resolver_slot: mapping.slot,
+            second_choice: if route.role == RouteRole::Backup {
+                snapshot.second_choice(route, mapping)
+            } else {
+                None
+            },
             max_addresses,
         })
     }
@@ -111,10 +117,13 @@ impl<'s> Division<'s> {
         let start_rank = self.start_ranks[usize::from(slot % SLOTS)];
         let fallback = self.route.all_down.fallback_cluster();
         let reachable = &self.list[..self.reachable_len];
-        let next = choose::choose_backup(reachable, start_rank, fallback, slot, |id| self.availability(id))?;
+        let next = choose::choose_backup(reachable, start_rank, self.second_choice, fallback, slot, |id| {
+            self.availability(id)
+        })?;
 
         let unused = reachable.iter().zip(0..=u8::MAX).filter(|(_, rank)| !self.start_ranks.contains(rank));
-        let cluster = unused.map(|(id, _)| *id).find(|id| self.availability(*id).accepts_slot(slot));
+        let usable = unused.map(|(id, _)| *id).filter(|id| self.availability(*id).accepts_slot(slot));
+        let cluster = usable.min_by_key(|id| Some(*id) != self.second_choice);
         Some(cluster.map_or(next, |cluster| ClusterChoice { cluster, ..next }))
     }
 

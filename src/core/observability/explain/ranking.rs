@@ -289,7 +289,7 @@ pub(super) fn explain_ranked_list(
             flags.iter().filter(|flag| **flag > 0).count()
         };
         let members = service.member_set(*id);
-        let is_in_rotation = pool.pool.status == PoolStatus::Up && pool.pool.open_slots != 0;
+        let is_in_rotation = pool.pool.open_slots != 0;
         let answering = match (service.nodes, &pools[*id].pool(route.kind).health) {
             _ if !is_in_rotation => MemberSet::EMPTY,
             (Some(_), Some(health)) => health.state_for_members(members).answering,
@@ -373,6 +373,7 @@ fn describe_unavailability(
         }
         PoolStatus::Down => "down",
         PoolStatus::Unknown => "not probed yet",
+        PoolStatus::BelowMinNodes if state.pool.accepts_slot(slot) => return None,
         PoolStatus::BelowMinNodes => "below min_nodes",
         PoolStatus::Up if chosen == Some(ChoiceReason::Fallback) => "waiting for other clusters to recover",
         PoolStatus::Up if state.pool.accepts_slot(slot) => return None,

@@ -91,12 +91,13 @@ impl ActivitySubject {
                 ActivitySubject::Alert(alert, Some(parse_selectors(targets)))
             }
             EventPayload::Drill { kill, .. } => ActivitySubject::Drill(parse_selectors(kill.split(", "))),
-            EventPayload::Failback { cluster, .. } | EventPayload::Eviction { cluster, .. } => {
-                ActivitySubject::Cluster(cluster)
-            }
+            EventPayload::Failback { cluster, .. }
+            | EventPayload::Limit { cluster, .. }
+            | EventPayload::Eviction { cluster, .. } => ActivitySubject::Cluster(cluster),
             EventPayload::Path { key, .. } => ActivitySubject::Cluster(key.cluster),
             EventPayload::Reload { table: Some(table), .. } => ActivitySubject::Table(table),
             EventPayload::Shedding(event) => ActivitySubject::Cluster(event.cluster),
+            EventPayload::Quality(event) => ActivitySubject::Cluster(event.cluster),
             EventPayload::Inventory(change) => ActivitySubject::Cluster(change.cluster.to_string()),
             EventPayload::Certificate { target, .. } => ActivitySubject::Cluster(target.cluster),
             _ => ActivitySubject::Server,

@@ -118,6 +118,8 @@ impl HistoryEvent {
             | EventPayload::Service { .. }
             | EventPayload::Failback { .. }
             | EventPayload::Shedding(_)
+            | EventPayload::Limit { .. }
+            | EventPayload::Quality(_)
             | EventPayload::Path { .. }
             | EventPayload::Rejected { .. }
             | EventPayload::Commit { .. }

@@ -135,7 +135,7 @@ fn is_in_rotation(pools: &ClusterPools) -> bool {
     pools.pools.iter().any(|live| {
         let is_avoided =
             live.failback_pending.is_some() || live.is_mostly_failing && live.pool.open_slots == 0;
-        live.pool.status == PoolStatus::Up && !is_avoided
+        live.pool.is_up_or_needed() && !is_avoided
     })
 }
 

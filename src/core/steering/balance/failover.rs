@@ -47,6 +47,11 @@ impl HomePools {
         self.demands.values().sum()
     }
 
+    fn open_fraction(&self) -> f64 {
+        let closed = self.demand_of(&self.closed_kinds);
+        if closed > 0.0 { 1.0 - closed / self.total_demand() } else { 1.0 }
+    }
+
     /// Returns the factor from the demand of the pools of `kinds` to that of all pools.
     fn scale_to_whole(&self, kinds: &BTreeSet<usize>) -> f64 {
         let part = self.demand_of(kinds);
@@ -65,9 +70,12 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
 
     let loads = compute_other_loads(input, state, &failovers, &homes);
     let kind = Headroom::Planned(config.watermarks.middle());
-    let clusters = input.clusters().iter().zip(loads);
-    let spare: Vec<f64> =
-        clusters.map(|(cluster, load)| kind.measure(cluster, load, config).max(0.0)).collect();
+    let mut spare = Vec::new();
+    for ((cluster, load), home) in input.clusters().iter().zip(loads).zip(&homes) {
+        // A cluster that has just lost some pools may be about to lose the others.
+        let cluster = cluster.scaled_by(home.open_fraction());
+        spare.push(kind.measure(&cluster, load, config).max(0.0));
+    }
 
     let arrivals: Vec<Vec<f64>> =
         failovers.values().map(|failover| estimate_arrivals(input, failover, &spare)).collect();

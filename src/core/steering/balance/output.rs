@@ -58,6 +58,18 @@ pub struct BalanceSummary {
     /// The demand that no cluster can carry. This is 0.0 unless capacity is insufficient overall, or in a
     /// region whose clients can go nowhere else.
     pub shortage: f64,
+    /// By cluster, for how many slots it may be an additional address of `spread_answers`.
+    pub spread_limits: Vec<u8>,
+}
+
+impl BalanceSummary {
+    /// Call this if more capacity is about to open.
+    pub(crate) fn discard_shortage(&mut self) {
+        self.shortage = 0.0;
+        for cluster in self.clusters.iter_mut().filter(|cluster| cluster.role == BalanceRole::Overloaded) {
+            cluster.role = BalanceRole::Shedding;
+        }
+    }
 }
 
 /// The clients that a cluster sends elsewhere because of its load.

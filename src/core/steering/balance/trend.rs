@@ -32,6 +32,10 @@ const MIN_SURGE_EXCESS: f64 = 0.02;
 const MIN_LASTING_EXCESS: f64 = 0.03;
 /// After this time, an excess counts in full. A small move shows in the reports before that.
 const FULL_WEIGHT_TIME: Duration = Duration::from_secs(35);
+/// The time in which relief moves all the slots that it can, and the average shows the effect.
+const RELIEF_TIME: Duration = Duration::from_secs(15);
+/// A load that has fallen for a while loses this multiple of its distance below the average in another 30 seconds.
+const PROJECTED_FALL: f64 = 6.0;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LoadTrend {
@@ -91,6 +95,15 @@ impl LoadTrend {
 
         self.last_full = Some(current);
         if busy_ms < MIN_BUSY_MS { 0.0 } else { current.severity(previous, rise, self.full_time) }
+    }
+
+    /// Returns whether the cluster has been full for a while, and will not stop being so soon.
+    pub(super) fn is_stuck(&self, cluster: &ClusterCapacity<'_>, config: &BalanceConfig) -> bool {
+        let Some((report, average)) = cluster.node_load(config.report_expiry).zip(self.average) else {
+            return false;
+        };
+        let fall = PROJECTED_FALL * (average - report.utilization);
+        self.full_time >= RELIEF_TIME && report.utilization - fall >= config.watermarks.full()
     }
 
     /// Returns the rise, at least 0.0.

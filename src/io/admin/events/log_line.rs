@@ -47,11 +47,15 @@ pub(super) fn log_event(payload: &EventPayload) {
         EventPayload::Override { target: nodes, verdict, who, why, .. } => {
             tracing::warn!(%nodes, %verdict, %who, %why, "{message}");
         }
-        EventPayload::Failback { cluster, .. } => {
+        EventPayload::Failback { cluster, .. } | EventPayload::Limit { cluster, percent: Some(_) } => {
             tracing::warn!(%cluster, "{message}");
         }
         EventPayload::Shedding(SheddingEvent { cluster, is_shedding: shedding, load_percent }) => {
             tracing::info!(%cluster, shedding, load_percent, "{message}");
+        }
+        EventPayload::Limit { cluster, .. } => tracing::info!(%cluster, "{message}"),
+        EventPayload::Quality(event) => {
+            tracing::info!(cluster = %event.cluster, penalty_ms = event.penalty_ms, "{message}");
         }
         EventPayload::Path { key: PathKey { country, asn, cluster, trouble }, ended, .. } => {
             let trouble = trouble.name();

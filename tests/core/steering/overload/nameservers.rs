@@ -177,7 +177,7 @@ impl NameserverFleet {
         }
     }
 
-    pub(super) fn report_loads(&mut self, nodes: &[Node], now: Instant) {
+    pub(super) fn report_loads(&mut self, nodes: &[Node], opens_reserves: bool, now: Instant) {
         let plan = Arc::clone(&self.servers[0].snapshot.plan);
         let reports = plan.targets.iter().map(|target| &target.spec.key).filter_map(|key| {
             let node = &nodes[self.node_by_host[last_byte(key.address)]];
@@ -185,13 +185,15 @@ impl NameserverFleet {
                 cluster: Arc::clone(&key.cluster),
                 node: Arc::clone(&key.node),
                 check: None,
-                used: node.load(),
+                used: node.reported_load(),
                 reported_at: now,
             })
         });
         let measurements = RerankMeasurements { loads: reports.collect(), ..RerankMeasurements::default() };
         for server in &mut self.servers {
-            let adjustments = Arc::new(server.reranker.rerank_lists(&server.snapshot, &measurements, now));
+            let mut adjustments = server.reranker.rerank_lists(&server.snapshot, &measurements, now);
+            adjustments.open_reserves.retain(|_, _| opens_reserves);
+            let adjustments = Arc::new(adjustments);
             server.publisher.handle_event(PublisherEvent::Reranked(Arc::clone(&plan), adjustments), now);
         }
     }

@@ -37,6 +37,8 @@ pub(super) struct Node {
     pub(super) capacity: usize,
     /// The share of `capacity` that the state of the cache allows.
     pub(super) warmth: f64,
+    /// The share of `capacity` that a bottleneck leaves which the load reports do not show.
+    pub(super) hidden_limit: f64,
     pub(super) viewers: usize,
     pub(super) is_running: bool,
     /// How many of every three requests get status 502.
@@ -46,6 +48,10 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn load(&self) -> f64 {
+        self.reported_load() / self.hidden_limit
+    }
+
+    pub(super) fn reported_load(&self) -> f64 {
         self.viewers as f64 / self.capacity as f64 / self.warmth
     }
 

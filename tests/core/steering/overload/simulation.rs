@@ -72,6 +72,7 @@ pub(super) struct OverloadSimulation {
     pub(super) follows_dns: bool,
     /// Whether nodes report their load once a second.
     pub(super) reports_load: bool,
+    pub(super) opens_reserves: bool,
     pub(super) outcome: Outcome,
     tick: usize,
     router: ActiveRouter,
@@ -118,6 +119,7 @@ impl OverloadSimulation {
                 address: node_address(cluster, node),
                 capacity: size.capacity,
                 warmth: 1.0,
+                hidden_limit: 1.0,
                 viewers: 0,
                 is_running: true,
                 errors_in_three: 0,
@@ -156,6 +158,7 @@ impl OverloadSimulation {
             uses_backup_name: false,
             follows_dns: false,
             reports_load: false,
+            opens_reserves: true,
             outcome: Outcome::default(),
             tick: 0,
             router,
@@ -249,7 +252,7 @@ impl OverloadSimulation {
                 if self.tick.is_multiple_of(TICKS_PER_SEC) {
                     fleet.report_answers(self.now);
                     if self.reports_load {
-                        fleet.report_loads(&self.nodes, self.now);
+                        fleet.report_loads(&self.nodes, self.opens_reserves, self.now);
                     }
                 }
                 fleet.step(&self.nodes, self.model, self.now);

@@ -1,0 +1,169 @@
+//! Opens [reserves](crate::steering::reserve) while clients fit nowhere else, and closes them afterward.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
+use crate::steering::balance::balancer::LoadBalancer;
+use crate::steering::balance::input::{BalanceInput, WeightedList};
+use crate::steering::balance::output::BalanceSummary;
+use crate::steering::reserve::{OpenReserves, ReserveLevel};
+use crate::topology::cluster::{Cluster, ClusterId};
+
+/// How often an open reserve is reviewed after its hold. Each review computes a fair assignment of all clients.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The open reserves, by cluster key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReserveTracker(BTreeMap<Arc<str>, OpenReserve>);
+
+#[derive(Clone, Copy, Debug)]
+struct OpenReserve {
+    level: ReserveLevel,
+    review_at: Instant,
+}
+
+/// A balancing step that has just finished.
+#[derive(Clone, Copy)]
+pub(super) struct FinishedStep<'a> {
+    pub snapshot: &'a Snapshot,
+    pub balancer: &'a LoadBalancer,
+    pub input: &'a BalanceInput<'a>,
+    pub summary: &'a BalanceSummary,
+    pub now: Instant,
+}
+
+impl ReserveTracker {
+    /// Returns whether more capacity is about to open.
+    pub(super) fn update(&mut self, step: FinishedStep<'_>) -> bool {
+        let FinishedStep { snapshot, summary, .. } = step;
+        let is_applied = self.open_reserves() == snapshot.rank_adjustments.open_reserves;
+
+        // The next precaution of a cluster applies again.
+        self.0.retain(|key, reserve| {
+            let id = snapshot.plan.inventory.find_id(key);
+            id.is_some_and(|id| {
+                summary.clusters[usize::from(id.0)].is_load_known
+                    && has_effect(&snapshot.pools[id], reserve.level)
+            })
+        });
+        if !is_applied {
+            return !self.0.is_empty();
+        }
+
+        self.close_unneeded(step);
+        self.open_needed(step)
+    }
+
+    pub(super) fn open_reserves(&self) -> OpenReserves {
+        self.0.iter().map(|(key, reserve)| (Arc::clone(key), reserve.level)).collect()
+    }
+
+    /// Opens the first reserve of each list whose clients do not fit, but only those of the lowest level. Returns whether
+    /// there was any.
+    fn open_needed(&mut self, step: FinishedStep<'_>) -> bool {
+        let FinishedStep { snapshot, balancer, input, summary, now } = step;
+        let config = snapshot.plan.balance.unwrap_or_default();
+        let high = config.watermarks.high();
+        let has_reserve =
+            snapshot.pools.iter().flat_map(|pools| &pools.pools).any(|pool| pool.reserves.is_some());
+        let is_any_full = summary
+            .clusters
+            .iter()
+            .any(|cluster| cluster.is_load_known && cluster.peak_load() > high * cluster.capacity);
+        // The first cluster to recover from a total outage must not get all clients.
+        if !has_reserve || !is_any_full || !snapshot.recovering.is_empty() {
+            return false;
+        }
+
+        let mut crowded: Vec<_> = balancer.find_crowded_lists(input, high).collect();
+        // Relief fills other clusters only to the middle watermark.
+        let is_overloaded = |id: &ClusterId| {
+            let cluster = &summary.clusters[usize::from(id.0)];
+            cluster.reported > cluster.capacity
+        };
+        if snapshot.plan.inventory.ids().any(|id| is_overloaded(&id)) {
+            let busy = balancer.find_crowded_lists(input, config.watermarks.middle());
+            crowded.extend(busy.filter(|list| list.clusters().iter().any(is_overloaded)));
+        }
+
+        let needed: BTreeSet<_> =
+            crowded.into_iter().filter_map(|list| self.find_first_reserve(step, list)).collect();
+        let Some(&(lowest, _)) = needed.first() else { return false };
+
+        for &(level, id) in needed.iter().filter(|(level, _)| *level == lowest) {
+            let key = Arc::clone(&snapshot.plan.inventory.cluster(id).key);
+            self.0.insert(key, OpenReserve { level, review_at: now + config.hold_time });
+        }
+        true
+    }
+
+    /// A cluster without load reports has no reserve, because nothing would limit its clients.
+    fn find_first_reserve(
+        &self,
+        step: FinishedStep<'_>,
+        list: &WeightedList<'_>,
+    ) -> Option<(ReserveLevel, ClusterId)> {
+        let reporting =
+            list.clusters().iter().filter(|id| step.summary.clusters[usize::from(id.0)].is_load_known);
+        let reserves = reporting.filter_map(|&id| {
+            let reserves = step.snapshot.pools[id].pools[list.pool_kind()].reserves.as_ref()?;
+            let open = self.0.get(&step.snapshot.plan.inventory.cluster(id).key);
+            Some((reserves.next_level(open.map_or_default(|reserve| reserve.level))?, id))
+        });
+        reserves.min_by_key(|(level, _)| *level)
+    }
+
+    /// Reviews one cluster, because two reserves may each be unneeded only while the other is open. A slow start is not
+    /// reviewed. It ends by itself, and resuming it would take clients from caches that they have warmed.
+    fn close_unneeded(&mut self, step: FinishedStep<'_>) {
+        let reviewed = self.0.iter_mut().filter(|(_, reserve)| reserve.level > ReserveLevel::SlowStart);
+        let due = reviewed.min_by_key(|(_, reserve)| reserve.review_at);
+        let Some((key, reserve)) = due.filter(|(_, reserve)| reserve.review_at <= step.now) else { return };
+        reserve.review_at = step.now + REVIEW_INTERVAL;
+
+        let key = Arc::clone(key);
+        if step.snapshot.plan.inventory.find_id(&key).is_none_or(|id| !is_needed(step, id)) {
+            self.0.remove(&key);
+        }
+    }
+}
+
+fn has_effect(pools: &ClusterPools, level: ReserveLevel) -> bool {
+    let mut first_levels =
+        pools.pools.iter().filter_map(|pool| pool.reserves.as_ref()?.next_level(ReserveLevel::Closed));
+    first_levels.any(|first| first <= level)
+}
+
+/// Returns whether some clients of the cluster's open reserves would not fit below the low watermark without them.
+fn is_needed(step: FinishedStep<'_>, id: ClusterId) -> bool {
+    let FinishedStep { snapshot, balancer, input, .. } = step;
+    let cluster = snapshot.plan.inventory.cluster(id);
+    let pools = &snapshot.pools[id].pools;
+
+    let mut open_slots = Vec::new();
+    let mut fraction: f64 = 1.0;
+    for pool in pools {
+        let closed = pool.reserves.as_ref().map(|reserves| reserves.capacity_at(ReserveLevel::Closed));
+        open_slots.push(closed.map_or(pool.pool.open_slots, |closed| closed.open_slots));
+        if let Some(closed) = closed {
+            fraction =
+                fraction.min(weigh_slots(cluster, &closed.node_slots) / weigh_slots(cluster, &pool.slots));
+        }
+    }
+
+    let mut clusters = input.clusters().to_vec();
+    clusters[usize::from(id.0)] =
+        clusters[usize::from(id.0)].with_open_slots(&open_slots).scaled_by(fraction);
+    let Some(without_reserves) = BalanceInput::new(input.lists(), &clusters) else { return false };
+
+    let low = snapshot.plan.balance.unwrap_or_default().watermarks.low();
+    let has_reserve = |pool: &PoolSnapshot| pool.reserves.is_some();
+    let mut crowded = balancer.find_crowded_lists(&without_reserves, low);
+    crowded.any(|list| has_reserve(&pools[list.pool_kind()]) && list.clusters().contains(&id))
+}
+
+fn weigh_slots(cluster: &Cluster, node_slots: &[u8]) -> f64 {
+    cluster.nodes.iter().zip(node_slots).map(|(node, slots)| f64::from(node.weight) * f64::from(*slots)).sum()
+}

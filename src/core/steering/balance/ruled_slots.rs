@@ -1,0 +1,64 @@
+//! Decides when load may overrule a rule, and move slots to a later [tier](crate::steering::client_classes::RankedList::tiers).
+//!
+//! An estimate is no reason for that, and neither are clients that have been moved but are still connected.
+
+use super::input::{BalanceInput, WeightedList};
+use super::settings::BalanceConfig;
+use super::trend::LoadTrend;
+use super::working_state::{SlotGroup, StepState};
+
+/// Whether the slots that a rule has placed at a cluster may leave it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RuledSlots {
+    Stay,
+    /// Moving the other slots has not relieved the cluster.
+    LeaveLast,
+    /// The cluster is full, and has no other slots to move.
+    Leave,
+}
+
+/// The result is indexed by cluster, like `trends`.
+pub(super) fn classify_ruled_slots(
+    input: &BalanceInput<'_>,
+    config: &BalanceConfig,
+    trends: &[LoadTrend],
+    state: &StepState,
+) -> Vec<RuledSlots> {
+    // Any cluster may be an additional address of spread answers.
+    let has_rules = input.lists().iter().any(WeightedList::has_tiers);
+    let mut has_unruled_slots =
+        vec![input.lists().iter().any(WeightedList::is_spread); input.clusters().len()];
+    if has_rules {
+        for group in state.groups.iter().filter(|group| group.slot_demand > 0.0) {
+            for rank in [group.first_open_rank, group.rank] {
+                let cluster = input.lists()[group.list as usize].cluster_at(rank);
+                has_unruled_slots[cluster] =
+                    has_unruled_slots[cluster] || has_alternative_in_tier(input, group, rank);
+            }
+        }
+    }
+
+    let mut classes = Vec::new();
+    for ((cluster, trend), has_unruled_slots) in input.clusters().iter().zip(trends).zip(has_unruled_slots) {
+        // A cluster whose reports have stopped keeps shedding by its estimate.
+        let report = cluster.node_load(config.report_expiry);
+        classes.push(match report {
+            None => RuledSlots::Leave,
+            Some(report) if !has_unruled_slots && report.utilization >= config.watermarks.high() => {
+                RuledSlots::Leave
+            }
+            Some(_) if trend.is_stuck(cluster, config) => RuledSlots::LeaveLast,
+            Some(_) => RuledSlots::Stay,
+        });
+    }
+    classes
+}
+
+/// Returns whether the group is accepted by a cluster that no rule ranks below the one at `current_rank`.
+fn has_alternative_in_tier(input: &BalanceInput<'_>, group: &SlotGroup, current_rank: u8) -> bool {
+    let list = &input.lists()[group.list as usize];
+    let is_open =
+        |rank: u8| input.clusters()[list.cluster_at(rank)].open_slots(list.pool_kind()) & group.slots != 0;
+    let mut ranks = list.ranks_by_cost().take_while(|rank| list.tier_at(*rank) <= list.tier_at(current_rank));
+    ranks.any(|rank| rank != current_rank && is_open(rank))
+}
