@@ -125,18 +125,27 @@ fn redact_output(output: &[u8], spec: &ProbeSpec, check: &ExecCheck) -> String {
 }
 
 /// Returns whether `status` has its meaning in the Monitoring Plugins Development Guidelines. Ordinary programs fail with
-/// status 1, so that is a WARNING only if `stdout` looks like a plugin's.
+/// status 1, and init scripts with 3, so these are WARNING and UNKNOWN only if `stdout` looks like a plugin's.
 fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool {
     match status.code() {
         _ if !check.expected_statuses.is_empty() => false,
-        Some(0 | 2 | 3) => true,
-        Some(1) => {
-            let first_line = stdout.trim_start().lines().next().unwrap_or_default();
-            first_line.to_ascii_lowercase().contains("warn")
-                || perfdata::extract_perfdata(stdout).contains('=')
-        }
+        Some(0 | 2) => true,
+        Some(1) => is_plugin_output(stdout, &["warn", "warning"]),
+        Some(3) => stdout.trim().is_empty() || is_plugin_output(stdout, &["unknown"]),
         _ => false,
     }
+}
+
+/// Returns whether `stdout` has performance data, or one of `status_words` in its first line. A JSON object, and a word
+/// that is quoted or part of `key=value`, are a program's data.
+fn is_plugin_output(stdout: &str, status_words: &[&str]) -> bool {
+    let first_line = stdout.trim_start().lines().next().unwrap_or_default().to_ascii_lowercase();
+    if first_line.starts_with('{') {
+        return false;
+    }
+
+    let mut words = first_line.split(|c: char| !c.is_alphanumeric() && !matches!(c, '"' | '=' | '_'));
+    words.any(|word| status_words.contains(&word)) || perfdata::extract_perfdata(stdout).contains('=')
 }
 
 /// Joins a failure summary and a line of stderr. Either may be empty.
@@ -303,9 +312,9 @@ mod tests {
         assert_eq!(evaluate_to_string(exit(1), "WARNING"), "succeeded");
         assert_eq!(evaluate_to_string(exit(2), "disk full"), "command: disk full");
         assert_eq!(evaluate_to_string(exit(2), ""), "command: exited with status 2 (CRITICAL)");
-        assert_eq!(evaluate_to_string(exit(3), "no such host"), "local: no such host");
-        let fails = evaluate(exit(3), "Connection refused", &check(true, &[]));
-        assert_eq!(format_result(fails), "command: Connection refused");
+        assert_eq!(evaluate_to_string(exit(3), "UNKNOWN - no such host"), "local: UNKNOWN - no such host");
+        let fails = evaluate(exit(3), "UNKNOWN - refused", &check(true, &[]));
+        assert_eq!(format_result(fails), "command: UNKNOWN - refused");
         assert_eq!(evaluate_to_string(exit(127), ""), "local: command exited with status 127");
         assert_eq!(evaluate_to_string(11, ""), "local: command was killed by signal 11");
     }
@@ -320,10 +329,35 @@ mod tests {
                 format!("command: exited with status 22: {warning}")
             );
         }
-        for output in ["", "connection refused", "a | b", "failed\nwarning: no retry"] {
+        for output in [
+            "",
+            "connection refused",
+            "a | b",
+            "failed\nwarning: no retry",
+            "failed with 2 warnings",
+            "level=warning msg=refused",
+            r#"{"ok": false, "warnings": []}"#,
+            r#"{"error": "see the warning in a|b=c"}"#,
+            r#"[{"warning": null}]"#,
+        ] {
             assert!(
                 evaluate_to_string(1 << 8, output).starts_with("command: exited with status 1"),
                 "{output}"
+            );
+        }
+    }
+
+    #[test]
+    fn status_3_fails_unless_it_is_silent_or_from_a_plugin() {
+        for output in
+            ["", " \n", "HTTP UNKNOWN - no key", "Unknown: no key", "[UNKNOWN] no key", "no key | load=U"]
+        {
+            assert!(evaluate_to_string(3 << 8, output).starts_with("local: "), "{output}");
+        }
+        for output in ["inactive", "failed", "nginx is not running", r#"{"state": "unknown"}"#] {
+            assert_eq!(
+                evaluate_to_string(3 << 8, output),
+                format!("command: exited with status 3: {output}")
             );
         }
     }
