@@ -39,6 +39,7 @@ const FRANKFURT: &str = "21 22";
 enum Fault {
     Timeout,
     ServerError,
+    ScriptFailure,
     ScriptError,
     NoRoute,
 }
@@ -75,6 +76,9 @@ fn probe(target: &ProbeTarget, faults: Faults<'_>) -> ProbeResult {
         None => ProbeResult::Succeeded(Duration::from_millis(10)),
         Some(Fault::Timeout) => ProbeResult::Failed(FailureCause::new("connect", "timed out")),
         Some(Fault::ServerError) => ProbeResult::Failed(FailureCause::http_status(503, "503")),
+        Some(Fault::ScriptFailure) => {
+            ProbeResult::Failed(FailureCause::new("command", "exited with status 28"))
+        }
         Some(Fault::ScriptError) => ProbeResult::Local("command exited with status 22".into()),
         Some(Fault::NoRoute) => ProbeResult::NoRoute("no route".into()),
     }
@@ -456,6 +460,34 @@ fn script_without_a_route_follows_the_other_family() {
 
     run_checking(&mut sim, 40, &[], keeps_singapore);
     assert_eq!(alerts(&sim), [].into());
+}
+
+#[test]
+fn script_keeps_the_aaaa_answers_if_ipv6_is_dropped_upstream() {
+    for health in ["", CANARIES] {
+        let mut sim = start_with(&script_clusters(), health);
+        run(&mut sim, 20, &[]);
+        let lost = ("ipv6", Fault::ScriptFailure);
+        run(&mut sim, 20, &[lost]);
+        keeps_singapore(&sim);
+        assert_eq!(alerts(&sim), [AlertKind::VantageInDoubt].into(), "{health}");
+
+        run(&mut sim, 3, &[lost, ("sin", Fault::ScriptFailure)]);
+        assert_eq!(answers(&sim), [FRANKFURT; 2], "{health}");
+
+        run(&mut sim, 60, &[lost]);
+        run_checking(&mut sim, 40, &[], keeps_singapore);
+        assert_eq!(alerts(&sim), [].into(), "{health}");
+    }
+}
+
+#[test]
+fn script_removes_an_ipv6_address_while_others_pass() {
+    let mut sim = start_with(&script_clusters(), "");
+    run(&mut sim, 20, &[]);
+    run(&mut sim, 20, &[("2001:db8:1::11", Fault::ScriptFailure)]);
+    assert_eq!(answers(&sim), [SINGAPORE, "12 13"]);
+    assert!(!alerts(&sim).contains(&AlertKind::VantageInDoubt));
 }
 
 #[test]

@@ -163,12 +163,16 @@ impl ProbeScheduler {
             return IsolationLevel::Confirmed;
         }
 
+        // A command may pass without the network, so commands count only if nothing else probes the nodes.
+        let has_direct_probes = self.family_targets(family).any(ScheduledTarget::is_probed_directly);
         let candidates = || {
-            let all = self
-                .targets
-                .values()
-                .filter(|scheduled| scheduled.is_probed_over(family) && scheduled.is_probed_directly());
-            all.filter(|scheduled| scheduled.tracked_verdict() != Verdict::Unknown)
+            self.targets.values().filter(|scheduled| {
+                let is_evidence = scheduled.is_probed_directly()
+                    || !has_direct_probes && !scheduled.timer.tracker().is_unprobeable();
+                is_evidence
+                    && scheduled.is_probed_over(family)
+                    && scheduled.tracked_verdict() != Verdict::Unknown
+            })
         };
         let nodes = || {
             candidates().filter(|scheduled| !scheduled.is_canary && !scheduled.timer.tracker().is_starting())
@@ -213,7 +217,7 @@ impl ScheduledTarget {
     }
 
     /// Returns whether the target's host responds to probes, even if only with an error or a refused
-    /// connection.
+    /// connection. A failed command does not reveal whether it got a response, and counts as silence.
     pub(super) fn is_host_responding(&self) -> bool {
         let tracker = self.timer.tracker();
         if tracker.is_unprobeable() {
@@ -222,11 +226,12 @@ impl ScheduledTarget {
         if tracker.verdict() == Verdict::Up || tracker.verdict() == Verdict::Down && tracker.is_passing() {
             return true;
         }
-        let is_connectionless = self.spec.check.kind.is_datagram_protocol();
+
+        let has_connected = self.is_probed_directly() && !self.spec.check.kind.is_datagram_protocol();
         tracker.dated_verdict().cause.is_some_and(|cause| match cause.layer {
             DRILL_LAYER | PARTIAL_LAYER => true,
             "late" | "connect" => cause.is_refused,
-            _ => !is_connectionless || cause.is_refused,
+            _ => has_connected || cause.is_refused,
         })
     }
 }
