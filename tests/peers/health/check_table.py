@@ -28,7 +28,7 @@ RTT_MS = 300
 # Also the keyframe interval.
 SEGMENT_SECS = 2
 # The documented times: `detect_within`, and what a stalled playlist or a kept session adds to it.
-DETECT_SECS, STALL_SECS, SESSION_SECS = 9, 3 * SEGMENT_SECS, 30
+DETECT_SECS, STALL_SECS, SESSION_SECS = 9, SEGMENT_SECS + 13, 30
 START_TIMEOUT_SECS = 90
 # How long the healthy nodes are watched, which exceeds a slow start and a session.
 WATCH_SECS = 42
@@ -118,6 +118,7 @@ HEALTHY = (
     Node("fmp4", segment_suffix=".mp4", playlist_tags=MAP_TAG),
     Node("one-missing-segment", f"location ~ /{int(time.monotonic()) // SEGMENT_SECS + 20}.ts$ {{ return 404; }}"),
     Node("bursts", position=lambda now: now - now % (2 * SEGMENT_SECS)),
+    Node("long-cache", position=lambda now: now - now % 11),
     Node("constant-delay", position=lambda now: now - 30),
     Node("catches-up", position=lambda now: now - now % 20 if now % 20 < 3 else now),
     Node("slow-source", position=lambda now: 0.7 * now),

@@ -19,6 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::playlist::PlaylistRegularity;
 use super::scheduler::ProbeListEntry;
 use super::target::ProbeSpec;
 use super::target_status::MAX_VERDICT_AGE;
@@ -48,6 +49,7 @@ pub struct StreamMonitor {
     clusters: HashMap<Arc<str>, StreamEvidence>,
     /// The shortest keyframe interval that a target has measured, and until when that applies.
     shortest_keyframe_interval: Option<(Duration, Instant)>,
+    regularity: PlaylistRegularity,
 }
 
 /// Whether the stream is alive on some set of targets.
@@ -111,4 +113,13 @@ impl StreamEvidence {
     fn is_stalled(&self) -> bool {
         self.stalled_at > self.alive_until
     }
+}
+
+#[cfg(test)]
+fn probe_spec(kind: super::check::CheckKind) -> ProbeSpec {
+    let address = "192.0.2.11".parse().unwrap();
+    let key =
+        super::target::TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
+    let check = Arc::new(super::check::HealthCheck::new("c", kind, 80));
+    ProbeSpec { key, probe_addr: (address, 80).into(), check, named_host: None, site: None, full_load: None }
 }

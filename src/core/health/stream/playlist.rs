@@ -15,6 +15,8 @@ const MAX_STALE_SEGMENTS: u32 = 3;
 const MAX_CACHE_LAG: Duration = Duration::from_secs(3);
 /// The most that `max_age` is raised to, because a playlist's only segment may be a long gap in the source.
 const MAX_RAISED_AGE: Duration = Duration::from_secs(15);
+/// Keyframes at scene changes can give a few equal segments by chance, but rarely for this long.
+const REGULAR_PERIOD: Duration = Duration::from_mins(5);
 /// The resolution of HTTP dates.
 const DATE_RESOLUTION: Duration = Duration::from_secs(1);
 
@@ -57,6 +59,19 @@ pub struct PlaylistProgress {
     /// When the first and the latest observation were made.
     observed: Option<(Instant, Instant)>,
     evidence: ProgressEvidence,
+    /// How long the playlist had been unchanged at the latest observation.
+    unchanged_for: Duration,
+    /// The limit that the latest observation exceeded. It applies until the playlist advances.
+    exceeded_limit: Option<Duration>,
+}
+
+/// Whether the playlists of a check's targets advance regularly enough for the
+/// [short limit](MediaPlaylist::short_stall_limit).
+#[derive(Debug, Default)]
+pub(super) struct PlaylistRegularity {
+    /// Since when all playlists have had similar segments, and no pause above their short limit.
+    since: Option<Instant>,
+    longest_pause: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,7 +89,7 @@ impl MediaPlaylist {
         self.sequence.saturating_add(self.segments)
     }
 
-    /// Returns how long the playlist may stay unchanged.
+    /// Returns how long the playlist may stay unchanged, unless the stream has proved regular.
     ///
     /// The limit cannot depend on the target duration alone. One long segment raises that value, permanently in MediaMTX,
     /// and ffmpeg lowers it again although the next segment may be as long.
@@ -86,22 +101,23 @@ impl MediaPlaylist {
         let Some(median) = self.median_duration() else { return self.target_duration * MAX_STALE_SEGMENTS };
 
         // A packager cuts at the first keyframe after its nominal segment length.
-        let limit = (median * MAX_STALE_SEGMENTS).max(median + MAX_KEYFRAME_INTERVAL + MAX_CACHE_LAG);
-        if self.has_regular_segments() {
-            limit.min(self.target_duration.max(median) * MAX_STALE_SEGMENTS)
-        } else {
-            limit
+        (median * MAX_STALE_SEGMENTS).max(median + MAX_KEYFRAME_INTERVAL + MAX_CACHE_LAG)
+    }
+
+    /// Returns the limit for a regular stream, or `None` unless the segments are within 10% of each other.
+    fn short_stall_limit(&self) -> Option<Duration> {
+        let shortest = *self.durations.first()?;
+        let longest = *self.durations.last()?;
+        if longest * 10 > shortest * 11 {
+            return None;
         }
+
+        let segment = self.target_duration.max(self.median_duration()?);
+        Some(self.stall_limit(None).min(segment * MAX_STALE_SEGMENTS))
     }
 
     fn median_duration(&self) -> Option<Duration> {
         self.durations.get(self.durations.len().saturating_sub(1) / 2).copied()
-    }
-
-    /// Returns whether the segments are within 10% of each other.
-    fn has_regular_segments(&self) -> bool {
-        let extremes = self.durations.first().zip(self.durations.last());
-        extremes.is_some_and(|(shortest, longest)| *longest * 10 <= *shortest * 11)
     }
 
     fn playable_position(&self) -> Option<PlaylistPosition> {
@@ -132,11 +148,20 @@ impl StreamMonitor {
             return fail(format!("stream ended (EXT-X-ENDLIST) before segment {}", playlist.next_sequence()));
         }
 
-        let limit = playlist.stall_limit(check.max_age);
         let first_observed = self.continue_observations(target, progress, now);
+        let limit =
+            progress.exceeded_limit.unwrap_or_else(|| self.regularity.stall_limit(playlist, check, now));
+        let previous_position = progress.positions.newest_position();
         let unchanged_since = progress.record_position(target.status, observation, limit, now);
+        if progress.positions.newest_position() != previous_position {
+            self.regularity.record_advance(playlist, progress.unchanged_for, now);
+        }
+
         let unchanged_for = now.saturating_duration_since(unchanged_since);
+        progress.unchanged_for = unchanged_for;
+        progress.exceeded_limit = None;
         if unchanged_for > limit {
+            progress.exceeded_limit = Some(limit);
             // `Last-Modified` may be wrong, so only a stall that the probes have observed affects other targets.
             if now > first_observed + limit {
                 self.record_stall(target.spec, now);
@@ -185,9 +210,27 @@ impl StreamMonitor {
             PriorStatus::New if !self.is_stalled_around(target.spec) => ProgressEvidence::Presumed,
             PriorStatus::New | PriorStatus::Down => ProgressEvidence::Required,
         };
-        *progress =
-            PlaylistProgress { positions: PositionTracker::default(), observed: Some((now, now)), evidence };
+        *progress = PlaylistProgress { observed: Some((now, now)), evidence, ..PlaylistProgress::default() };
         now
+    }
+}
+
+impl PlaylistRegularity {
+    /// `pause` is how long probes had found the playlist unchanged.
+    fn record_advance(&mut self, playlist: &MediaPlaylist, pause: Duration, now: Instant) {
+        self.longest_pause = self.longest_pause.max(pause);
+        let is_regular = playlist.short_stall_limit().is_some_and(|limit| self.longest_pause <= limit);
+        if !is_regular || self.since.is_none() {
+            *self = PlaylistRegularity { since: Some(now), longest_pause: Duration::ZERO };
+        }
+    }
+
+    fn stall_limit(&self, playlist: &MediaPlaylist, check: &HlsCheck, now: Instant) -> Duration {
+        let is_proven = self.since.is_some_and(|since| now >= since + REGULAR_PERIOD);
+        match playlist.short_stall_limit() {
+            Some(limit) if check.max_age.is_none() && is_proven && self.longest_pause <= limit => limit,
+            _ => playlist.stall_limit(check.max_age),
+        }
     }
 }
 

@@ -1,9 +1,7 @@
-use std::sync::Arc;
-
 use super::*;
-use crate::health::check::{CheckKind, HealthCheck};
+use crate::health::check::CheckKind;
 use crate::health::http_resource::HttpResource;
-use crate::health::target::{ProbeSpec, TargetKey};
+use crate::health::stream::probe_spec;
 
 fn hls_check(max_age_secs: Option<u64>) -> HlsCheck {
     let resource = HttpResource { path: "/live.m3u8".into(), host: None, headers: vec![], tls: None };
@@ -35,22 +33,12 @@ struct TestTarget {
 
 impl TestTarget {
     fn new(status: PriorStatus) -> TestTarget {
-        TestTarget { check: hls_check(None), status, first_age_secs: None, local_pause: Duration::ZERO }
+        TestTarget { check: hls_check(Some(6)), status, first_age_secs: None, local_pause: Duration::ZERO }
     }
 
     /// Returns the failure, or an empty string, for each observation: a time in seconds and the playlist.
     fn observe(&self, observations: &[(u64, MediaPlaylist)]) -> Vec<String> {
-        let address = "192.0.2.11".parse().unwrap();
-        let key = TargetKey { cluster: "sin".into(), node: "sin-1".into(), address, check: "c".into() };
-        let check = Arc::new(HealthCheck::new("c", CheckKind::Hls(self.check.clone()), 80));
-        let spec = ProbeSpec {
-            key,
-            probe_addr: (address, 80).into(),
-            check,
-            named_host: None,
-            site: None,
-            full_load: None,
-        };
+        let spec = probe_spec(CheckKind::Hls(self.check.clone()));
         let target = ObservedTarget { spec: &spec, status: self.status };
 
         let start = Instant::now() + Duration::from_secs(100_000);
@@ -79,9 +67,9 @@ impl TestTarget {
 fn stall_limit_follows_the_median_segment() {
     // The segments, the target duration, `max_age` and the limit, in seconds.
     let cases: [(&[u64], u64, Option<u64>, u64); 10] = [
-        (&[2, 2, 2], 2, None, 6),
+        (&[2, 2, 2], 2, None, 15),
         (&[10, 10, 10], 10, None, 30),
-        (&[2, 2, 1], 2, None, 6),
+        (&[2, 2, 1], 2, None, 15),
         (&[2, 1, 2], 2, None, 15),
         (&[2, 2, 60], 60, None, 15),
         (&[2, 2, 2], 60, None, 15),
@@ -100,6 +88,66 @@ fn stall_limit_follows_the_median_segment() {
         let limit = playlist.stall_limit(max_age_secs.map(Duration::from_secs));
         assert_eq!(limit.as_secs(), limit_secs, "{durations:?}, {target_secs}, {max_age_secs:?}");
     }
+}
+
+/// Probes one target for each list of pauses every second, and returns the seconds at which each fails. A playlist of
+/// 2-second segments advances after each pause, and stalls after the last.
+fn failing_seconds(pauses_by_target: &[Vec<u64>], end_secs: u64) -> Vec<Vec<u64>> {
+    let check = hls_check(None);
+    let spec = probe_spec(CheckKind::Hls(check.clone()));
+    let target = ObservedTarget { spec: &spec, status: PriorStatus::Up };
+
+    let start = Instant::now();
+    let mut monitor = StreamMonitor::default();
+    let mut progress: Vec<_> = pauses_by_target.iter().map(|_| PlaylistProgress::default()).collect();
+    let mut failures = vec![Vec::new(); pauses_by_target.len()];
+    for second in 0..end_secs {
+        for (index, pauses) in pauses_by_target.iter().enumerate() {
+            let mut advanced_at = 0;
+            let mut sequence = 0;
+            for pause in pauses {
+                advanced_at += pause;
+                sequence += u64::from(advanced_at <= second);
+            }
+
+            let playlist = playlist(sequence, 3, 0);
+            let observation =
+                PlaylistObservation { playlist: &playlist, age: Duration::ZERO, local_pause: Duration::ZERO };
+            let now = start + Duration::from_secs(second);
+            if monitor.check_playlist(target, &check, &mut progress[index], observation, now).is_err() {
+                failures[index].push(second);
+            }
+        }
+    }
+    failures
+}
+
+#[test]
+fn short_limit_needs_five_minutes_without_a_longer_pause() {
+    // The pauses, and the limit for the stall after them.
+    for (pauses, limit_secs) in [
+        (vec![2; 140], 15),
+        (vec![2; 150], 6),
+        // A long scene follows some short ones.
+        ([2, 2, 2, 10].repeat(40), 15),
+        // A cache keeps the playlist for 11 seconds.
+        (vec![11; 60], 15),
+        ([vec![2; 100], vec![10], vec![2; 140]].concat(), 15),
+        ([vec![2; 100], vec![10], vec![2; 150]].concat(), 6),
+    ] {
+        let first_failure = pauses.iter().sum::<u64>() + limit_secs + 1;
+        assert_eq!(failing_seconds(&[pauses], first_failure + 1), [[first_failure]]);
+    }
+}
+
+#[test]
+fn pause_of_one_target_raises_the_limit_for_all_but_a_stalled_one() {
+    let pausing = [vec![2; 160], vec![10], vec![2; 50]].concat();
+    let stalled = vec![2; 160];
+    let pausing_later = [vec![2; 170], vec![10], vec![2; 50]].concat();
+
+    let failures = failing_seconds(&[pausing, stalled, pausing_later], 360);
+    assert_eq!(failures, [vec![327, 328, 329], Vec::from_iter(327..360), Vec::new()]);
 }
 
 #[test]
