@@ -5,8 +5,10 @@ use super::playback::LAYER;
 use super::rtmp::chunk::{AGGREGATE, AUDIO, VIDEO};
 use steerdns_core::health::stream::media_wait::FirstMedia;
 
-/// How many bytes of a message show its type: one of flags, and the FourCC of Enhanced RTMP.
-pub(super) const PREFIX_LEN: usize = 5;
+/// How many bytes of a message are examined. They arrive in the first chunk at RTMP's default chunk size.
+pub(super) const PREFIX_LEN: usize = 128;
+/// The packet type of Enhanced RTMP that puts a modifier in front of another one.
+const MOD_EX: u8 = 7;
 /// Length of a sub-message header in an aggregate message, in bytes (RTMP specification §7.1.6).
 const AGGREGATE_HEADER_LEN: usize = 11;
 const AGGREGATE_TRAILER_LEN: usize = 4;
@@ -79,21 +81,48 @@ fn classify_message(kind: u8, body: &[u8]) -> MessageContent {
     };
 
     match (kind, high, low) {
-        // Enhanced RTMP. Frames of several tracks or with modifiers have their codec further back.
-        (AUDIO, 9, 0) | (VIDEO, 8.., 0) => MessageContent::Configuration,
-        (AUDIO, 9, 1) | (VIDEO, 8.., 1 | 3) => match rest.first_chunk() {
-            Some(b"avc1" | b"hvc1" | b"mp4a") => MessageContent::DependentFrame,
-            Some(_) => MessageContent::Frame,
-            None => MessageContent::Other,
-        },
-        (AUDIO, 9, 5) | (VIDEO, 8.., 6 | 7) => MessageContent::Frame,
-        // Video frame type 5 is a command.
-        (AUDIO, 9, _) | (VIDEO, 5 | 8.., _) => MessageContent::Other,
+        // Video frame type 5 is a command. Enhanced RTMP adds 8 to the type.
+        (VIDEO, 5 | 13, _) => MessageContent::Other,
+        (AUDIO, 9, _) | (VIDEO, 8.., _) => {
+            classify_enhanced(kind, low, rest).unwrap_or(MessageContent::Other)
+        }
         // AAC, AVC, and HEVC before Enhanced RTMP.
         (AUDIO, 10, _) | (VIDEO, _, 7 | 12) => by_packet_type,
         (AUDIO | VIDEO, ..) if !rest.is_empty() => MessageContent::Frame,
         _ => MessageContent::Other,
     }
+}
+
+/// Classifies a message of Enhanced RTMP v2 by its innermost packet type. Returns `None` if `rest` is too short.
+fn classify_enhanced(kind: u8, mut packet_type: u8, mut rest: &[u8]) -> Option<MessageContent> {
+    while packet_type == MOD_EX {
+        let (modifier_len, modifier) = match rest {
+            [0xFF, high, low, modifier @ ..] => {
+                (usize::from(u16::from_be_bytes([*high, *low])) + 1, modifier)
+            }
+            [len, modifier @ ..] => (usize::from(*len) + 1, modifier),
+            [] => return None,
+        };
+        let (types, wrapped) = modifier.get(modifier_len..)?.split_first()?;
+        packet_type = types & 0x0F;
+        rest = wrapped;
+    }
+
+    let is_multitrack = matches!((kind, packet_type), (AUDIO, 5) | (VIDEO, 6));
+    if is_multitrack {
+        let (types, tracks) = rest.split_first()?;
+        packet_type = types & 0x0F;
+        rest = tracks;
+    }
+
+    Some(match (kind, packet_type) {
+        (_, 0) => MessageContent::Configuration,
+        (_, 1) | (VIDEO, 3) => match rest.first_chunk::<4>()? {
+            b"avc1" | b"hvc1" | b"mp4a" => MessageContent::DependentFrame,
+            _ => MessageContent::Frame,
+        },
+        _ => MessageContent::Other,
+    })
 }
 
 /// Yields the type and body of each sub-message. The last body may be incomplete.
@@ -163,6 +192,30 @@ mod tests {
             |body: &[u8]| [&[AUDIO, 0, 0, body.len() as u8, 0, 0, 0, 0, 0, 0, 0], body, &[0; 4]].concat();
         assert!(!FrameDetector::default().is_playable(AGGREGATE, &wrap(aac[1])));
         assert!(FrameDetector::default().is_playable(AGGREGATE, &aac.map(wrap).concat()));
+    }
+
+    #[test]
+    fn wrapped_message_counts_as_what_it_wraps() {
+        for (kind, multitrack, codec) in [(AUDIO, 5, b"mp4a"), (VIDEO, 6, b"hvc1")] {
+            // The last byte of each lacks the packet type.
+            let wrappers: [&[u8]; 5] = [
+                &[0x90],
+                &[0x90 | multitrack, 0x10],
+                &[0x97, 2, 1, 1, 1, 0],
+                &[0x97, 0xFF, 0, 0, 1, 0],
+                &[0x97, 0, 1, MOD_EX, 0, 1, multitrack, 0x20],
+            ];
+            for wrapper in wrappers {
+                let mut detector = FrameDetector::default();
+                // A frame, the configuration, the end of a sequence, metadata, and a frame.
+                let results = [1, 0, 2, 4, 1].map(|packet_type: u8| {
+                    let mut body = [wrapper, &codec[..]].concat();
+                    body[wrapper.len() - 1] |= packet_type;
+                    detector.is_playable(kind, &body)
+                });
+                assert_eq!(results, [false, false, false, false, true], "{kind} {wrapper:?}");
+            }
+        }
     }
 
     proptest! {

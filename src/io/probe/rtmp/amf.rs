@@ -21,6 +21,15 @@ pub(super) fn write_string(body: &mut Vec<u8>, text: &str) {
     write_length_prefixed(body, text);
 }
 
+/// Appends a strict array of strings.
+pub(super) fn write_strings(body: &mut Vec<u8>, texts: &[&str]) {
+    body.push(10);
+    body.extend((texts.len() as u32).to_be_bytes());
+    for text in texts {
+        write_string(body, text);
+    }
+}
+
 /// Appends `text` as an AMF0 string with a two-byte length prefix and no type marker. Truncates text that is
 /// too long.
 pub(super) fn write_length_prefixed(body: &mut Vec<u8>, text: &str) {

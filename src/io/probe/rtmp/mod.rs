@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use self::amf::{
     NULL, begin_command, find_string_property, read_length_prefixed, read_number, write_length_prefixed,
-    write_string,
+    write_string, write_strings,
 };
 use self::chunk::{ChunkDecoder, RtmpMessage, encode_message};
 use super::deadline::ProbeDeadline;
@@ -26,6 +26,10 @@ const VERSION: u8 = 3;
 const HANDSHAKE_LEN: usize = 1536;
 /// Maximum number of bytes to read while waiting for an expected response.
 pub(super) const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+
+/// The codecs of Enhanced RTMP v2. MediaMTX sends most of them only to a player that announces them.
+const PLAYABLE_CODECS: [&str; 11] =
+    ["av01", "vp09", "vp08", "hvc1", "avc1", "Opus", "fLaC", "ac-3", "ec-3", "mp4a", ".mp3"];
 
 const ACKNOWLEDGEMENT: u8 = 3;
 /// A user control message (§6.2).
@@ -255,6 +259,10 @@ fn encode_connect_command(
         write_length_prefixed(&mut body, name);
         write_string(&mut body, value);
     }
+    if check.play.is_some() {
+        write_length_prefixed(&mut body, "fourCcList");
+        write_strings(&mut body, &PLAYABLE_CODECS);
+    }
     body.extend([0, 0, 9]);
     body
 }
@@ -394,6 +402,17 @@ mod tests {
         assert_url(RTMP_SCHEME, "192.0.2.1:1935", "rtmp://192.0.2.1/live");
         assert_url(RTMP_SCHEME, "[2001:db8::1]:1936", "rtmp://[2001:db8::1]:1936/live");
         assert_url(RTMPS_SCHEME, "192.0.2.1:443", "rtmps://192.0.2.1/live");
+    }
+
+    #[test]
+    fn only_a_player_announces_codecs() {
+        let list = b"\0\x0afourCcList\x0a\0\0\0\x0b\x02\0\x04av01";
+        for play in [None, Some("monitor".into())] {
+            let check = RtmpCheck { app: "live".into(), host: None, play, publish: None };
+            let address = "192.0.2.1:1935".parse().unwrap();
+            let command = encode_connect_command(&check, &CheckSecrets::default(), RTMP_SCHEME, address);
+            assert_eq!(command.windows(list.len()).any(|window| window == list), check.play.is_some());
+        }
     }
 
     #[test]
