@@ -37,8 +37,6 @@ pub struct HlsCheck {
 pub struct FlvCheck {
     /// The stream.
     pub resource: HttpResource,
-    /// How many audio or video tags must arrive; 1 ..= 1000, default 1.
-    pub min_tags: u32,
 }
 
 /// A check of a WHIP endpoint (RFC 9725).

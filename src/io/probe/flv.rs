@@ -3,7 +3,7 @@
 
 use http_body_util::BodyExt;
 use hyper::StatusCode;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 
 use super::ProbeContext;
 use super::deadline::ProbeDeadline;
@@ -15,7 +15,8 @@ use super::secret_key::{headers_with_key, path_with_key};
 use steerdns_core::health::check::HttpVersion;
 use steerdns_core::health::http_resource::FlvCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
-use steerdns_core::health::stream::media_wait::FirstMedia;
+use steerdns_core::health::stream::frame_cache::CacheReadResult;
+use steerdns_core::health::stream::media_wait::FirstFrame;
 use steerdns_core::health::verdict::MEDIA_TIMEOUT_HINT;
 
 struct FlvPlayback {
@@ -24,10 +25,11 @@ struct FlvPlayback {
     /// The body arrives only while this exists.
     _connection: HttpConnection,
     counter: FlvTagCounter,
-    min_tags: u32,
+    /// Whether the response has a length, which a live stream does not.
+    is_file: bool,
 }
 
-/// Probes an HTTP-FLV stream by playing it until the configured number of audio or video tags has arrived.
+/// Probes an HTTP-FLV stream by playing it until audio or video arrives.
 /// The timeout starts again at the request, so that connecting does not shorten the wait for a keyframe.
 pub(super) async fn probe_flv(
     probe: &ProbeContext<'_>,
@@ -47,45 +49,53 @@ pub(super) async fn probe_flv(
         return Err(ProbeError::http_status(status, format!("for `{}`", check.resource.path)));
     }
 
-    let mut playback = FlvPlayback {
-        status,
-        body: response.into_body(),
-        _connection: connection,
-        counter: FlvTagCounter::default(),
-        min_tags: check.min_tags,
-    };
-
-    // `tags` is for servers that cache a group of pictures, and those send media without waiting for a keyframe.
-    if check.min_tags > 1 {
-        let result = deadline.wait(playback.receive_media()).await;
-        return result.ok_or_else(|| playback.timeout_error(&deadline))?.map(drop);
-    }
+    let body = response.into_body();
+    let is_file = body.size_hint().exact().is_some();
+    let playback =
+        FlvPlayback { status, body, _connection: connection, counter: FlvTagCounter::default(), is_file };
     wait_for_media(probe, playback, &deadline).await
 }
 
 impl FlvPlayback {
+    /// Returns `false` at the end of the body.
+    async fn receive_more(&mut self) -> Result<bool, ProbeError> {
+        let Some(frame) = self.body.frame().await else { return Ok(false) };
+        if let Some(bytes) = frame.map_err(|error| convert_hyper_error(LAYER, &error))?.data_ref() {
+            self.counter.push(bytes).map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
+        }
+        Ok(true)
+    }
+
     fn missing_media_error(&self, when: &str) -> ProbeError {
-        let received = match (self.counter.header_progress(), self.counter.media_count()) {
-            ((false, _), _) => format!("status {} but no body", self.status.as_u16()),
-            ((_, false), _) => "only part of the FLV header".to_owned(),
-            (_, 0) => "an FLV header but no audio or video".to_owned(),
-            (_, count) => format!("only {count} of {} audio or video tags", self.min_tags),
+        let received = match self.counter.header_progress() {
+            (false, _) => format!("status {} but no body", self.status.as_u16()),
+            (true, false) => "only part of the FLV header".to_owned(),
+            (true, true) => "an FLV header but no audio or video".to_owned(),
         };
         self.counter.frames.missing_media_error(format!("received {received} {when}"))
     }
 }
 
 impl MediaSource for FlvPlayback {
-    async fn receive_media(&mut self) -> Result<FirstMedia, ProbeError> {
-        while self.counter.media_count() < self.min_tags {
-            let Some(frame) = self.body.frame().await else {
+    async fn receive_first_frame(&mut self) -> Result<FirstFrame, ProbeError> {
+        loop {
+            if let Some(frame) = self.counter.frames.first_frame() {
+                return Ok(frame);
+            }
+            if !self.receive_more().await? {
                 return Err(self.missing_media_error("before the stream ended"));
-            };
-            if let Some(bytes) = frame.map_err(|error| convert_hyper_error(LAYER, &error))?.data_ref() {
-                self.counter.push(bytes).map_err(|reason| ProbeError::at_layer(LAYER, reason))?;
             }
         }
-        Ok(self.counter.frames.first_media())
+    }
+
+    async fn receive_frames_after(&mut self, count: u32) -> Result<u32, CacheReadResult> {
+        while self.counter.media_count() <= count {
+            let is_open = self.receive_more().await.map_err(|_| CacheReadResult::Closed)?;
+            if !is_open {
+                return Err(if self.is_file { CacheReadResult::Passed } else { CacheReadResult::Closed });
+            }
+        }
+        Ok(self.counter.media_count())
     }
 
     fn timeout_error(&self, deadline: &ProbeDeadline) -> ProbeError {

@@ -1,6 +1,7 @@
 //! Counts the media tags in an FLV stream (Adobe FLV specification 10.1, annex E) without buffering them.
 
 use super::media_frames::{FrameDetector, PREFIX_LEN};
+use super::rtmp::chunk::MessageStart;
 
 /// Maximum size of the file header, which is normally 9 bytes.
 const MAX_HEADER_BYTES: u32 = 64 * 1024;
@@ -26,7 +27,7 @@ enum FlvParseState {
     /// A tag header: type, length, timestamp, stream ID.
     TagHeader,
     /// A tag's payload, with `remaining` bytes still to come. `prefix` collects its first bytes.
-    Payload { kind: u8, remaining: u32, prefix: Vec<u8> },
+    Payload { kind: u8, timestamp_ms: u32, length: u32, remaining: u32, prefix: Vec<u8> },
 }
 
 impl FlvTagCounter {
@@ -68,25 +69,33 @@ impl FlvTagCounter {
                 }
                 FlvParseState::TagHeader => {
                     let Some(header) = self.take_header::<11>(&mut bytes) else { return Ok(()) };
-                    let remaining = u32::from_be_bytes([0, header[1], header[2], header[3]]);
-                    self.state = match remaining {
+                    let length = u32::from_be_bytes([0, header[1], header[2], header[3]]);
+                    self.state = match length {
                         0 => FlvParseState::Skip(4),
                         // The upper bits are the encryption flag and reserved bits.
                         _ => FlvParseState::Payload {
                             kind: header[0] & 0x1F,
-                            remaining,
+                            timestamp_ms: u32::from_be_bytes([header[7], header[4], header[5], header[6]]),
+                            length,
+                            remaining: length,
                             prefix: Vec::with_capacity(PREFIX_LEN),
                         },
                     };
                 }
-                FlvParseState::Payload { kind, remaining, prefix } => {
+                FlvParseState::Payload { kind, timestamp_ms, length, remaining, prefix } => {
                     let available = (*remaining).min(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
                     let (payload, rest) = bytes.split_at(available as usize);
                     prefix.extend(payload.iter().take(PREFIX_LEN - prefix.len()));
                     *remaining -= available;
                     bytes = rest;
                     if *remaining == 0 {
-                        self.media_count += u32::from(self.frames.is_playable(*kind, prefix));
+                        let tag = MessageStart {
+                            kind: *kind,
+                            timestamp_ms: *timestamp_ms,
+                            length: *length as usize,
+                            body: prefix.as_slice(),
+                        };
+                        self.media_count += u32::from(self.frames.record_message(tag));
                         self.state = FlvParseState::Skip(4);
                     }
                 }

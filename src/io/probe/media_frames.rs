@@ -2,8 +2,8 @@
 
 use super::error::ProbeError;
 use super::playback::LAYER;
-use super::rtmp::chunk::{AGGREGATE, AUDIO, VIDEO};
-use steerdns_core::health::stream::media_wait::FirstMedia;
+use super::rtmp::chunk::{AGGREGATE, AUDIO, MessageStart, VIDEO};
+use steerdns_core::health::stream::media_wait::{FirstFrame, FirstMedia};
 
 /// How many bytes of a message are examined. They arrive in the first chunk at RTMP's default chunk size.
 pub(super) const PREFIX_LEN: usize = 128;
@@ -20,6 +20,8 @@ pub(super) struct FrameDetector {
     has_configuration: [bool; 2],
     has_undecodable_frame: bool,
     has_video: bool,
+    /// Of the first playable frame.
+    fingerprint: Option<u32>,
 }
 
 enum MessageContent {
@@ -31,8 +33,26 @@ enum MessageContent {
 }
 
 impl FrameDetector {
-    /// `body` may be only the start of the message, and a message may be passed more than once.
-    pub(super) fn is_playable(&mut self, kind: u8, body: &[u8]) -> bool {
+    /// Returns whether `message` is a playable frame. It may be passed more than once, and is ignored until it has
+    /// [`PREFIX_LEN`] bytes or is complete.
+    pub(super) fn record_message(&mut self, message: MessageStart<'_>) -> bool {
+        let Some(prefix) = message.body.get(..message.length.min(PREFIX_LEN)) else { return false };
+        if !self.is_playable(message.kind, message.body) {
+            return false;
+        }
+
+        // Servers without a cache usually keep the source's timestamps, which tell still pictures and silence apart.
+        if self.fingerprint.is_none() {
+            let mut hasher = crc32fast::Hasher::new();
+            hasher.update(&message.timestamp_ms.to_be_bytes());
+            hasher.update(&message.length.to_be_bytes());
+            hasher.update(prefix);
+            self.fingerprint = Some(hasher.finalize());
+        }
+        true
+    }
+
+    fn is_playable(&mut self, kind: u8, body: &[u8]) -> bool {
         if kind == AGGREGATE {
             return split_aggregate(body)
                 .any(|(kind, body)| kind != AGGREGATE && self.is_playable(kind, body));
@@ -54,8 +74,9 @@ impl FrameDetector {
         }
     }
 
-    pub(super) fn first_media(&self) -> FirstMedia {
-        if self.has_video { FirstMedia::Video } else { FirstMedia::Audio }
+    pub(super) fn first_frame(&self) -> Option<FirstFrame> {
+        let media = if self.has_video { FirstMedia::Video } else { FirstMedia::Audio };
+        Some(FirstFrame { media, fingerprint: self.fingerprint? })
     }
 
     /// Returns a failure with `message`, unless only the decoder configuration was missing.
@@ -215,6 +236,27 @@ mod tests {
                 });
                 assert_eq!(results, [false, false, false, false, true], "{kind} {wrapper:?}");
             }
+        }
+    }
+
+    #[test]
+    fn fingerprint_depends_on_the_frame_but_not_on_how_much_has_arrived() {
+        fn fingerprint(message: MessageStart<'_>) -> Option<u32> {
+            let mut detector = FrameDetector::default();
+            detector.record_message(message);
+            detector.first_frame().map(|frame| frame.fingerprint)
+        }
+
+        let body = [0x22; 1000];
+        let frame = MessageStart { kind: VIDEO, timestamp_ms: 0, length: body.len(), body: &body };
+        assert_eq!(fingerprint(MessageStart { body: &body[..PREFIX_LEN - 1], ..frame }), None);
+        assert_eq!(fingerprint(MessageStart { body: &body[..PREFIX_LEN], ..frame }), fingerprint(frame));
+        for other in [
+            MessageStart { timestamp_ms: 40, ..frame },
+            MessageStart { length: 1001, ..frame },
+            MessageStart { body: &[0x12; 1000], ..frame },
+        ] {
+            assert_ne!(fingerprint(other), fingerprint(frame));
         }
     }
 

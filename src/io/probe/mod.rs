@@ -128,7 +128,7 @@ impl ProbeContext<'_> {
 /// extends it.
 ///
 /// Dropping the future cancels the probe. Only `target_state` remains, plus, for a few seconds, the
-/// background tasks that end a WHIP, SRT or RTMP session, wait for a keyframe or resolve the target's name.
+/// background tasks that end a WHIP, SRT or RTMP session, wait for a keyframe, read past a cache or resolve the target's name.
 pub async fn run_probe(
     spec: &ProbeSpec,
     check_state: &SharedCheckState,

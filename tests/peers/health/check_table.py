@@ -29,6 +29,8 @@ RTT_MS = 300
 SEGMENT_SECS = 2
 # The documented times: `detect_within`, and what a stalled playlist or a kept session adds to it.
 DETECT_SECS, STALL_SECS, SESSION_SECS = 9, SEGMENT_SECS + 13, 30
+# What cached frames add to the detection time.
+CACHE_SECS = 17
 START_TIMEOUT_SECS = 90
 # How long the healthy nodes are watched, which exceeds a slow start and a session.
 WATCH_SECS = 42
@@ -103,6 +105,11 @@ SOMETIMES_HANG = 'set $fault ""; ' + when_broken("set $fault $connection") + on_
 WAIT_VIDEO = "wait_video on;"
 # The keyframe arrives after two seconds.
 SLOW_FLV = "limit_rate 1000;"
+# Every viewer starts with the same frame, and gets ten more each second.
+STILL_FLV = "location = /monitor.flv { limit_rate_after 2000; limit_rate 1000; try_files /still.flv =404; }"
+# The same, but the frames stop after those of the first second.
+CACHED_FLV = STILL_FLV.replace("try_files", when_broken("rewrite ^ /cached.flv last") + " try_files")
+CACHED_FLV += "location = /cached.flv { limit_rate_after 2000; limit_rate 1000; }"
 
 # These nodes never go down or get limited.
 HEALTHY = (
@@ -128,6 +135,7 @@ HEALTHY = (
     Node("rtmp-keyframes", WAIT_VIDEO, check="rtmp"),
     Node("distant-rtmp-keyframes", WAIT_VIDEO, host=NODES[3], check="rtmp"),
     Node("distant-flv-keyframes", SLOW_FLV, host=NODES[3], check="flv"),
+    Node("flv-still-picture", STILL_FLV, check="flv"),
 )
 
 # These nodes go down in the documented time, and stay down.
@@ -149,6 +157,7 @@ BROKEN = (
     BrokenNode("distant-rtmp-no-media", WAIT_VIDEO, host=NODES[3], check="rtmp", stalls=True),
     BrokenNode("distant-rtmp-frozen", WAIT_VIDEO, host=NODES[3], check="rtmp", fault_signal=signal.SIGSTOP),
     BrokenNode("distant-flv-no-media", SLOW_FLV + when_broken("set $limit_rate 300"), host=NODES[3], check="flv"),
+    BrokenNode("flv-cached-frames", CACHED_FLV, check="flv", down_within_secs=DETECT_SECS + CACHE_SECS),
 )
 
 ROWS: tuple[Node, ...] = (*HEALTHY, *BROKEN)
@@ -189,6 +198,9 @@ def start_nginx(network: Network, node: Node, listen: str) -> Daemon:
     (home / "segment").write_bytes(b"G" * 500_000)
     video = encode_flv_tag(9, b"\x17\0\0\0\0") + encode_flv_tag(9, b"\x17\x01\0\0\0")
     (home / "monitor.flv").write_bytes(FLV_HEADER + encode_flv_tag(18, bytes(2180)) + video)
+    frame = encode_flv_tag(9, b"\x27\x01" + bytes(83))
+    (home / "still.flv").write_bytes(FLV_HEADER + video + frame * 600)
+    (home / "cached.flv").write_bytes(FLV_HEADER + video + frame * 10 + encode_flv_tag(18, bytes(60_000)))
     temporary = "".join(f"{kind}_temp_path temp; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (home / "nginx.conf").write_text(f"""daemon off; master_process off; user root; pid pid; events {{}}
         http {{ access_log off; {temporary} proxy_cache_path cache keys_zone=hls:1m;

@@ -132,12 +132,9 @@ async fn flv_probe_fails_when_node_media_server_returns_200_without_a_stream() {
     let args = media::node_media_server_command(rtmp, http);
     let _server = ChildProcess::start_in(&args[0], &args[1..], &modules);
     wait_for_rtmp(rtmp).await;
-    let flv = |tags, timeout_secs| {
-        let kind = CheckKind::Flv(FlvCheck { resource: http_resource("/live/show.flv"), min_tags: tags });
-        TestProber::new(kind, http).with_timeout(Duration::from_secs(timeout_secs))
-    };
-    let one_tag = flv(1, 1);
-    let result = probe_until(&one_tag, |result| !result.starts_with("connect: ")).await;
+    let kind = CheckKind::Flv(FlvCheck { resource: http_resource("/live/show.flv") });
+    let prober = TestProber::new(kind, http).with_timeout(Duration::from_secs(1));
+    let result = probe_until(&prober, |result| !result.starts_with("connect: ")).await;
     assert!(
         result.starts_with("media: ") && result.contains(" within 1000 ms; the stream has stopped"),
         "{result}"
@@ -145,20 +142,17 @@ async fn flv_probe_fails_when_node_media_server_returns_200_without_a_stream() {
     println!("node-media-server without a stream: {result}");
 
     let publisher = start_publisher(rtmp, "show");
-    probe_until(&one_tag, is_success).await;
-    // The server caches one second of media, about fifty tags, and sends it even for frozen streams, so the
-    // check must require more.
-    let many_tags = flv(150, 6);
-    probe_until(&many_tags, is_success).await;
+    probe_until(&prober, is_success).await;
+    // The server sends its cached frames even for a frozen stream.
     publisher.send_signal("STOP");
-    let result = probe_until(&many_tags, |result| !is_success(result)).await;
-    assert!(result.contains(" of 150 audio or video tags within 6000 ms"), "{result}");
+    let result = probe_until(&prober, |result| !is_success(result)).await;
+    assert!(result.starts_with("media: received no new frame"), "{result}");
     println!("node-media-server with a stalled stream: {result}");
     publisher.send_signal("CONT");
-    probe_until(&many_tags, is_success).await;
+    probe_until(&prober, is_success).await;
 
     drop(publisher);
-    probe_until(&one_tag, |result| result.starts_with("media: ")).await;
+    probe_until(&prober, |result| result.starts_with("media: ")).await;
 }
 
 /// The gRPC project's own server (C core), with a health service that knows two services.

@@ -267,8 +267,8 @@ async fn playlist_over_tls_is_followed_with_its_host_and_headers() {
     assert_eq!(fetched.load(Ordering::Relaxed), 2);
 }
 
-fn flv_check(tags: u32) -> CheckKind {
-    CheckKind::Flv(FlvCheck { resource: http_resource("/live/a.flv"), min_tags: tags })
+fn flv_check() -> CheckKind {
+    CheckKind::Flv(FlvCheck { resource: http_resource("/live/a.flv") })
 }
 
 /// Starts a server that responds with 200 and `bytes` as a chunked body. It terminates the body if `ends` is
@@ -339,64 +339,69 @@ const KEY_FRAME_TAG: &[u8] = &[9, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0x17, 1, 0, 0, 0
 async fn flv_probe_requires_media_and_reports_what_is_missing() {
     let one_frame = [FLV_HEADER, AVC_CONFIG_TAG, KEY_FRAME_TAG].concat();
     let cases = [
-        (spawn_streaming_server(&one_frame, false).await, 1, "succeeded"),
+        (spawn_streaming_server(&one_frame, false).await, "succeeded"),
         (
             spawn_streaming_server(&[], false).await,
-            1,
             "media: received status 200 but no body within 2000 ms; the stream has stopped, or its \
              keyframes are over 10 s apart",
         ),
         (
             spawn_streaming_server(&[], true).await,
-            1,
             "media: received status 200 but no body before the stream ended",
         ),
         (
             spawn_streaming_server(&FLV_HEADER[..5], false).await,
-            1,
             "media: received only part of the FLV header within 2000 ms; the stream has stopped, or its \
              keyframes are over 10 s apart",
         ),
         (
             spawn_streaming_server(&[FLV_HEADER, AVC_CONFIG_TAG].concat(), false).await,
-            1,
             "media: received an FLV header but no audio or video within 2000 ms; the stream has stopped, or its \
              keyframes are over 10 s apart",
         ),
         (
-            spawn_streaming_server(&one_frame, false).await,
-            3,
-            "media: received only 1 of 3 audio or video tags within 2000 ms; the stream has stopped, or its \
-             keyframes are over 10 s apart",
-        ),
-        (
             spawn_streaming_server(&[FLV_HEADER, KEY_FRAME_TAG].concat(), true).await,
-            1,
             "media: received frames without their decoder configuration (sequence header)",
         ),
-        (
-            spawn_streaming_server(b"<html>", true).await,
-            1,
-            "media: not an FLV stream (missing `FLV` signature)",
-        ),
+        (spawn_streaming_server(b"<html>", true).await, "media: not an FLV stream (missing `FLV` signature)"),
         (
             start_web_server(None, |_| async { status_response(404, "") }).await,
-            1,
             "status: 404 for `/live/a.flv`",
         ),
     ];
-    for (addr, tags, expected) in cases {
-        let prober = TestProber::new(flv_check(tags), addr).with_timeout(timeout_for_result(expected));
+    for (addr, expected) in cases {
+        let prober = TestProber::new(flv_check(), addr).with_timeout(timeout_for_result(expected));
         assert_eq!(prober.probe_result().await, expected);
     }
 }
 
 #[tokio::test]
-async fn flv_probe_leaves_an_endless_stream_after_enough_tags() {
+async fn flv_probe_leaves_an_endless_stream_after_the_first_frame() {
     let addr = start_web_server(None, |_| async {
         let endless: Vec<u8> = [FLV_HEADER, AVC_CONFIG_TAG, &KEY_FRAME_TAG.repeat(100_000)].concat();
         Response::new(Full::new(Bytes::from(endless)))
     })
     .await;
-    assert_eq!(probe_once(flv_check(1000), addr).await, "succeeded");
+    assert_eq!(probe_once(flv_check(), addr).await, "succeeded");
+}
+
+#[tokio::test]
+async fn repeated_frame_brings_back_only_the_server_of_a_file() {
+    const NO_NEW_FRAME: &str = "media: received no new frame; the stream may have stopped";
+    let one_frame = [FLV_HEADER, AVC_CONFIG_TAG, KEY_FRAME_TAG].concat();
+
+    let stalled = TestProber::new(flv_check(), spawn_streaming_server(&one_frame, false).await);
+    assert_eq!(stalled.probe_result().await, "succeeded", "the first frame counts toward `rise`");
+    for _ in 0..3 {
+        assert_eq!(stalled.probe_result().await, NO_NEW_FRAME);
+    }
+
+    let addr = start_web_server(None, move |_| std::future::ready(ok_response(one_frame.clone()))).await;
+    let file = TestProber::new(flv_check(), addr);
+    assert_eq!(file.probe_result().await, "succeeded");
+    assert_eq!(file.probe_result().await, NO_NEW_FRAME);
+    let started = std::time::Instant::now();
+    while file.probe_result().await != "succeeded" {
+        assert!(started.elapsed() < TEST_TIMEOUT, "the file never passed");
+    }
 }

@@ -88,8 +88,8 @@ async fn a_stream_is_live_when_audio_or_video_arrives() {
     let codec_config = [encode_message(9, &[0x17, 0, 0, 0, 0]), encode_message(8, &[0xAF, 0, 0x12])].concat();
     let audio = encode_message(8, &[0xAF, 1, 0x21]);
     let aggregate = encode_message(22, &[8, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0xAF, 1, 0x21, 0, 0, 0, 14]);
-    // The first bytes of a 16 MiB frame are enough.
-    let video = [&[6, 0, 0, 0, 0xFF, 0xFF, 0xFF, 9, 1, 0, 0, 0], &[0x17, 1, 0][..]].concat();
+    // The first chunk of a 16 MiB frame is enough.
+    let video = [&[6, 0, 0, 0, 0xFF, 0xFF, 0xFF, 9, 1, 0, 0, 0], &[0x17, 1][..], &[0; 126]].concat();
     for media in [audio, aggregate, video] {
         let play_reply = [start(), metadata.clone(), codec_config.clone(), media].concat();
         assert_eq!(

@@ -36,7 +36,10 @@ pub(super) fn parse_hls_check(table: &mut TableReader<'_>, roots: &mut RootsPath
 
 pub(super) fn parse_flv_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> FlvCheck {
     let path = parse_required_path(table);
-    FlvCheck { resource: parse_http_resource(table, path, roots), min_tags: table.take_integer("tags") }
+    let resource = parse_http_resource(table, path, roots);
+    // The key has no effect, but configurations of earlier releases have it.
+    table.take_integer::<u32>("tags");
+    FlvCheck { resource }
 }
 
 pub(super) fn parse_whip_check(table: &mut TableReader<'_>, roots: &mut RootsPath) -> WhipCheck {

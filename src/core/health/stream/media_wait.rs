@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::frame_cache::{CacheRead, CacheReadResult, FrameCacheTracker, FrameDecision};
 use super::{ObservedTarget, PriorStatus, StreamMonitor};
 use crate::health::adaptive_timeout::PeakDuration;
 
@@ -16,6 +17,7 @@ pub(super) const MAX_KEYFRAME_INTERVAL: Duration = Duration::from_secs(10);
 pub const WATCH_LIMIT: Duration = Duration::from_secs(12);
 /// Allows for jitter and a retransmission.
 const ARRIVAL_MARGIN: Duration = Duration::from_millis(500);
+pub(super) const MAX_KEYFRAME_WAIT: Duration = MAX_KEYFRAME_INTERVAL.saturating_add(ARRIVAL_MARGIN);
 /// Media that arrives this soon comes from a cache or an audio track, and has not waited for a keyframe.
 const PROMPT_WAIT: Duration = Duration::from_millis(500);
 /// The measured waits are trusted once keyframes at scene changes would give such short ones this rarely.
@@ -34,6 +36,7 @@ pub struct MediaWaits {
     wait_count: u8,
     /// One bit for each of the last 16 waits, set if it was below [`PROMPT_WAIT`].
     prompt_bits: u16,
+    cache: FrameCacheTracker,
 }
 
 /// One connection's wait for media. It must end with [`MediaWaits::record_media`] or [`MediaWaits::abandon`].
@@ -43,8 +46,18 @@ pub struct MediaWait {
     pub passes_at_once: bool,
     /// Whether the connection stays open after its probe, for up to [`WATCH_LIMIT`].
     pub is_watcher: bool,
-    /// When the wait began, if it measures the keyframe interval.
-    measured_since: Option<Instant>,
+    measures_keyframe_interval: bool,
+    started: Instant,
+    status: PriorStatus,
+    timeout: Duration,
+}
+
+/// The first frame of a connection that a player could decode.
+#[derive(Clone, Copy, Debug)]
+pub struct FirstFrame {
+    pub media: FirstMedia,
+    /// A hash that is the same for each viewer who gets this frame from a cache.
+    pub fingerprint: u32,
 }
 
 /// What a connection has received when its wait ends.
@@ -75,6 +88,15 @@ impl StreamMonitor {
         let is_first = waits.waiting_since.is_none();
         let waiting_since = *waits.waiting_since.get_or_insert(now);
         let is_watcher = !std::mem::replace(&mut waits.has_watcher, true);
+
+        let needs_progress = match target.status {
+            PriorStatus::Up => false,
+            PriorStatus::Down => true,
+            PriorStatus::New => self.is_stalled_around(target.spec),
+        };
+        if needs_progress && waits.down_since.is_none() {
+            waits.cache.require_progress();
+        }
         waits.down_since = match target.status {
             PriorStatus::Up => None,
             PriorStatus::Down | PriorStatus::New => waits.down_since.or(Some(now)),
@@ -83,14 +105,22 @@ impl StreamMonitor {
         self.share_keyframe_interval(waits, now);
         let timeout = target.spec.check.timeout;
         let grace = self.grace_period(waits, timeout, now);
-        if let Some(last_media) = waits.last_media {
+        let is_advancing = waits.cache.is_advancing();
+        if waits.cache.is_stalled() {
+            self.record_stall(target.spec, now);
+        } else if is_advancing && let Some(last_media) = waits.last_media {
             self.record_progress(target.spec, last_media + grace + timeout);
         }
 
         MediaWait {
-            passes_at_once: now < waiting_since + grace && waits.has_had_media(target, grace, now),
+            passes_at_once: is_advancing
+                && now < waiting_since + grace
+                && waits.has_had_media(target, grace, now),
             is_watcher,
-            measured_since: (is_first && is_watcher).then_some(now),
+            measures_keyframe_interval: is_first && is_watcher,
+            started: now,
+            status: target.status,
+            timeout,
         }
     }
 
@@ -104,7 +134,7 @@ impl StreamMonitor {
         let timeout = target.spec.check.timeout;
         let grace = self.grace_period(waits, timeout, now);
         let waited = waits.waiting_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-        if grace.is_zero() || waited >= grace + timeout {
+        if grace.is_zero() || waited >= grace + timeout || waits.cache.is_stalled() {
             self.record_stall(target.spec, now);
             return MediaTimeout::Fail;
         }
@@ -150,21 +180,32 @@ impl StreamMonitor {
 
 impl MediaWaits {
     /// `local_pause` is how long this nameserver was paused during the wait.
-    pub fn record_media(&mut self, wait: &MediaWait, media: FirstMedia, local_pause: Duration, now: Instant) {
+    pub fn record_media(
+        &mut self,
+        wait: &MediaWait,
+        frame: FirstFrame,
+        local_pause: Duration,
+        now: Instant,
+    ) -> FrameDecision {
         self.abandon(wait);
         self.waiting_since = None;
         self.last_media = Some(now);
 
-        if media == FirstMedia::Audio {
+        let waited = now.saturating_duration_since(wait.started);
+        if frame.media == FirstMedia::Audio {
             self.prompt_bits = u16::MAX;
-        } else if let Some(since) = wait.measured_since
-            && local_pause < PROMPT_WAIT
-        {
-            let waited = now.saturating_duration_since(since);
+        } else if wait.measures_keyframe_interval && local_pause < PROMPT_WAIT {
             self.longest_wait.record(waited);
             self.wait_count = self.wait_count.saturating_add(1);
             self.prompt_bits = self.prompt_bits << 1 | u16::from(waited < PROMPT_WAIT);
         }
+
+        let waited_for_server = waited.saturating_sub(local_pause);
+        self.cache.record_first_frame(frame.fingerprint, waited_for_server, wait.status, wait.timeout, now)
+    }
+
+    pub fn end_cache_read(&mut self, read: &CacheRead, result: CacheReadResult, now: Instant) {
+        self.cache.end_read(read, result, now);
     }
 
     /// Call this when a connection closes without media.

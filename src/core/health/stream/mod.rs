@@ -3,13 +3,14 @@
 //! ```text
 //! StreamMonitor        what the targets of one check show together; has the methods that return results
 //!   playlist           whether a target's HLS playlist advances; position follows it, also across several packagers
-//!   media_wait         how long an FLV or RTMP target may take to send media
+//!   media_wait         how long an FLV or RTMP target may take to send media; frame_cache finds out whether that is live
 //! segment_cursor       which HLS segment a target's probes request, and when a bad one counts
 //! ```
 //!
 //! A single observation does not show that a stream is alive. It is enough to pass only if the target is up, or if the
 //! target is new and the stream has not stalled elsewhere. Any other target must show progress before it passes.
 
+pub mod frame_cache;
 pub mod media_wait;
 pub mod playlist;
 mod position;

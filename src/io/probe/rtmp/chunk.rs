@@ -25,6 +25,16 @@ pub(crate) struct RtmpMessage {
     pub body: Vec<u8>,
 }
 
+/// A message or FLV tag, of which only the first bytes may be present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::probe) struct MessageStart<'b> {
+    pub kind: u8,
+    pub timestamp_ms: u32,
+    /// The length of the complete body.
+    pub length: usize,
+    pub body: &'b [u8],
+}
+
 /// Reassembles RTMP messages from received chunks.
 #[derive(Debug)]
 pub(crate) struct ChunkDecoder {
@@ -32,6 +42,8 @@ pub(crate) struct ChunkDecoder {
     buffer: Vec<u8>,
     chunk_size: usize,
     streams: Vec<ChunkStreamState>,
+    /// The timestamp of the message that was last returned.
+    pub(super) timestamp_ms: u32,
 }
 
 #[derive(Debug)]
@@ -39,6 +51,7 @@ struct ChunkStreamState {
     id: u32,
     kind: u8,
     length: usize,
+    timestamp_ms: u32,
     has_extended_timestamp: bool,
     /// The part of the current message received so far.
     body: Vec<u8>,
@@ -48,6 +61,8 @@ struct ChunkHeader {
     stream_id: u32,
     /// The message length and type, if this header format includes them.
     message: Option<(usize, u8)>,
+    /// The absolute time. A message that starts without a timestamp field gets that of the previous one.
+    timestamp_ms: u32,
     has_extended_timestamp: bool,
     /// Size of the header itself.
     size_bytes: usize,
@@ -55,7 +70,12 @@ struct ChunkHeader {
 
 impl ChunkDecoder {
     pub(super) fn new() -> ChunkDecoder {
-        ChunkDecoder { buffer: Vec::new(), chunk_size: DEFAULT_CHUNK_SIZE, streams: Vec::new() }
+        ChunkDecoder {
+            buffer: Vec::new(),
+            chunk_size: DEFAULT_CHUNK_SIZE,
+            streams: Vec::new(),
+            timestamp_ms: 0,
+        }
     }
 
     pub(super) fn push(&mut self, bytes: &[u8]) {
@@ -74,10 +94,13 @@ impl ChunkDecoder {
                 return Ok(None);
             };
             stream.body.extend_from_slice(bytes);
+            stream.timestamp_ms = header.timestamp_ms;
             self.buffer.drain(..header.size_bytes + payload_len);
             if stream.body.len() < stream.length {
                 continue;
             }
+
+            self.timestamp_ms = header.timestamp_ms;
             let message = RtmpMessage { kind: stream.kind, body: std::mem::take(&mut stream.body) };
             match message.kind {
                 SET_CHUNK_SIZE => self.chunk_size = parse_chunk_size(&message.body)?,
@@ -87,13 +110,14 @@ impl ChunkDecoder {
         }
     }
 
-    /// Returns the type of the message that has started to arrive, and the received part of its first chunk.
+    /// Returns the message that has started to arrive, with the received part of its first chunk.
     /// A video frame may be too large to buffer, but its first bytes are enough to identify it.
-    pub(super) fn peek_partial_message(&self) -> Option<(u8, &[u8])> {
+    pub(super) fn peek_partial_message(&self) -> Option<MessageStart<'_>> {
         let header = self.parse_header().ok()??;
         let (length, kind) = header.message?;
         let end = (header.size_bytes + length.min(self.chunk_size)).min(self.buffer.len());
-        Some((kind, &self.buffer[header.size_bytes..end]))
+        let body = &self.buffer[header.size_bytes..end];
+        Some(MessageStart { kind, timestamp_ms: header.timestamp_ms, length, body })
     }
 
     /// Parses the header at the start of the buffer without consuming it (RTMP specification §5.3.1). Returns
@@ -127,12 +151,17 @@ impl ChunkDecoder {
         }
 
         let size_bytes = basic_len + fields_len + if has_extended_timestamp { 4 } else { 0 };
-        Ok((bytes.len() >= size_bytes).then_some(ChunkHeader {
-            stream_id,
-            message,
-            has_extended_timestamp,
-            size_bytes,
-        }))
+        let Some(header) = bytes.get(..size_bytes) else { return Ok(None) };
+        let timestamp_field = match (rest, header) {
+            ([], _) => 0,
+            (_, [.., a, b, c, d]) if has_extended_timestamp => u32::from_be_bytes([*a, *b, *c, *d]),
+            _ => u32::from_be_bytes([0, rest[0], rest[1], rest[2]]),
+        };
+        let timestamp_ms = match self.streams.iter().find(|known| known.id == stream_id) {
+            Some(stream) if header_format != 0 => stream.timestamp_ms.wrapping_add(timestamp_field),
+            _ => timestamp_field,
+        };
+        Ok(Some(ChunkHeader { stream_id, message, timestamp_ms, has_extended_timestamp, size_bytes }))
     }
 
     /// Finds or creates the chunk stream of `header`, updates its message type and length, and returns its
@@ -150,6 +179,7 @@ impl ChunkDecoder {
                     id: header.stream_id,
                     kind: 0,
                     length: 0,
+                    timestamp_ms: 0,
                     has_extended_timestamp: false,
                     body: Vec::new(),
                 };
@@ -308,13 +338,32 @@ mod tests {
     }
 
     #[test]
+    fn timestamp_is_absolute_or_a_delta() {
+        let chunks: [(&[u8], u32); 4] = [
+            (&[6, 0, 1, 0, 0, 0, 1, AUDIO, 1, 0, 0, 0, 7], 256),
+            (&[0x46, 0, 0, 20, 0, 0, 1, AUDIO, 7], 276),
+            (&[0x86, 0, 0, 20, 7], 296),
+            (&[6, 0xFF, 0xFF, 0xFF, 0, 0, 1, AUDIO, 1, 0, 0, 0, 2, 0, 0, 0, 7], 0x0200_0000),
+        ];
+        let mut decoder = ChunkDecoder::new();
+        for (chunk, expected) in chunks {
+            for byte in chunk {
+                decoder.push(&[*byte]);
+                decode_all(&mut decoder).unwrap();
+            }
+            assert_eq!(decoder.timestamp_ms, expected);
+        }
+    }
+
+    #[test]
     fn start_of_a_long_frame_is_visible_before_it_completes() {
         let mut decoder = ChunkDecoder::new();
         decoder.push(&[6, 0, 0, 0, 0xFF, 0, 0, VIDEO, 1, 0, 0, 0]);
-        assert_eq!(decoder.peek_partial_message(), Some((VIDEO, &[][..])));
+        let start = MessageStart { kind: VIDEO, timestamp_ms: 0, length: 0xFF_0000, body: &[] };
+        assert_eq!(decoder.peek_partial_message(), Some(start));
         decoder.push(&[0x17, 1, 0]);
         assert_eq!(decode_all(&mut decoder).unwrap(), []);
-        assert_eq!(decoder.peek_partial_message(), Some((VIDEO, &[0x17, 1, 0][..])));
+        assert_eq!(decoder.peek_partial_message(), Some(MessageStart { body: &[0x17, 1, 0], ..start }));
         decoder.push(&[0; 125]);
         assert_eq!(decode_all(&mut decoder).unwrap(), []);
         assert_eq!(decoder.peek_partial_message(), None);

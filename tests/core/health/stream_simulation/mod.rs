@@ -31,6 +31,10 @@ const MAX_DELAY_MS: u64 = 1000;
 const DETECTION_MS: u64 = 7000;
 /// How long sites that notice the same stall one after another may exchange clients. The caches add 3 seconds of this.
 const MAX_MOVED_MS: u64 = 6000;
+/// The same for a still picture from a frame cache, because the sites do not read past their caches at the same time.
+const MAX_STILL_MOVED_MS: u64 = 22_000;
+/// After this time, a regular playlist has its short stall limit.
+const REGULAR_MS: u64 = 300_000;
 /// The longest segment, the cache, and `rise` probes.
 const RETURN_MS: u64 = 32_000;
 
@@ -106,7 +110,8 @@ impl Scenario {
             edges.push(Edge { delay_ms, cache_ms, cache_phase_ms, ..Edge::default() });
         }
 
-        let stalled_at = choose_time(&mut rng, START_MS + 20_000, 60_000);
+        let healthy_ms = if is_hls && rng.next_bool(15) { REGULAR_MS + 20_000 } else { 20_000 };
+        let stalled_at = choose_time(&mut rng, START_MS + healthy_ms, 60_000);
         let added_ms =
             edges.iter().map(|edge| added_detection_ms(&stream, edge, is_hls, stalled_at)).max().unwrap();
         let detected_by = stalled_at + MAX_DELAY_MS + added_ms + DETECTION_MS;
@@ -174,10 +179,13 @@ impl Scenario {
         if self.scope == StallScope::Everywhere
             && (self.stall.start..self.stall.end + MAX_DELAY_MS).contains(&now_ms)
         {
+            let settings = &self.stream.settings;
+            let is_still = !self.is_hls && settings.has_frame_cache && settings.is_still_picture;
+            let max_moved_ms = if is_still { MAX_STILL_MOVED_MS } else { MAX_MOVED_MS };
             for (site, answer) in answers.iter().enumerate() {
                 if answer.is_empty() || answer.iter().any(|edge| edge % SITES.len() != site) {
                     moved_ms[site] += STEP_MS;
-                    if now_ms > self.detected_by || moved_ms[site] > MAX_MOVED_MS {
+                    if now_ms > self.detected_by || moved_ms[site] > max_moved_ms {
                         return Some(Invariant::SharedStallMovesNoClient);
                     }
                 }
@@ -203,7 +211,9 @@ impl Scenario {
         let mut up_at = START_MS + first_pass_ms;
         if index == NEW_EDGE {
             let Some(added_at) = self.new_edge_at else { return false };
-            up_at = added_at + first_pass_ms;
+            // Until a keyframe arrives after a restart, a stored stall applies to the new edge too.
+            let follows_restart = self.restart_at.is_some_and(|at| (at..at + 13_000).contains(&added_at));
+            up_at = added_at + if follows_restart && !self.is_hls { RETURN_MS } else { first_pass_ms };
         }
 
         let edge = &self.edges[index];
@@ -219,7 +229,7 @@ impl Scenario {
 /// Returns the time in docs/streaming.md, "Checking an edge".
 fn added_detection_ms(stream: &Stream, edge: &Edge, is_hls: bool, stalled_at: u64) -> u64 {
     if !is_hls {
-        return 8000;
+        return if stream.settings.has_frame_cache { 17_000 } else { 8000 };
     }
 
     let (playlist, _) = stream.playlist(&Edge { cache_ms: 0, ..edge.clone() }, stalled_at + edge.delay_ms);

@@ -13,9 +13,8 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::check::CheckKind;
 use steerdns_core::health::http_resource::HlsCheck;
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
-use steerdns_core::health::stream::media_wait::{
-    FirstMedia, MediaTimeout, MediaWait, MediaWaits, WATCH_LIMIT,
-};
+use steerdns_core::health::stream::frame_cache::{CacheRead, CacheReadResult};
+use steerdns_core::health::stream::media_wait::{MediaTimeout, MediaWait, MediaWaits, WATCH_LIMIT};
 use steerdns_core::health::stream::playlist::{MediaPlaylist, PlaylistObservation, PlaylistProgress};
 use steerdns_core::health::stream::segment_cursor::{
     LIVE_EDGE_SEGMENTS, SegmentCursor, SegmentDecision, SegmentId, SegmentResponse,
@@ -24,7 +23,7 @@ use steerdns_core::health::stream::{ObservedTarget, PriorStatus, StreamMonitor};
 use steerdns_core::health::target::ProbeSpec;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 
-use super::platform::{Edge, Stream};
+use super::platform::{Edge, PlaybackStart, Stream};
 use crate::support::dns_client::{TestQuery, TestResponse, test_now};
 
 const PASS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(50));
@@ -32,7 +31,7 @@ const PASS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(50));
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum StreamRules {
     Production,
-    /// A playlist fails after three target durations without a change, and media must arrive within `timeout`.
+    /// A playlist fails after three target durations without a change, and any media must arrive within `timeout`.
     Naive,
 }
 
@@ -44,6 +43,7 @@ pub(super) struct Nameserver {
     monitor: StreamMonitor,
     targets: HashMap<u64, TargetState>,
     connections: Vec<PlaybackConnection>,
+    cache_readers: Vec<CacheReader>,
     /// The results that the next step delivers.
     results: Vec<(ProbeId, ProbeResult)>,
     worker: Worker,
@@ -64,9 +64,17 @@ struct PlaybackConnection {
     spec: Arc<ProbeSpec>,
     wait: MediaWait,
     started: Instant,
-    first_frame_ms: u64,
-    arrival: FirstMedia,
+    playback: PlaybackStart,
     has_result: bool,
+}
+
+struct CacheReader {
+    target: u64,
+    edge: usize,
+    playback: PlaybackStart,
+    read: CacheRead,
+    started: Instant,
+    last_frame_at: Instant,
 }
 
 impl Nameserver {
@@ -83,6 +91,7 @@ impl Nameserver {
             monitor: StreamMonitor::default(),
             targets: HashMap::new(),
             connections: Vec::new(),
+            cache_readers: Vec::new(),
             results: Vec::new(),
             worker: Worker::default(),
         };
@@ -124,6 +133,7 @@ impl Nameserver {
     /// Returns whether there is a new snapshot.
     pub(super) fn step(&mut self, stream: &Stream, edges: &[Edge], now_ms: u64, now: Instant) -> bool {
         self.advance_connections(edges, now_ms, now);
+        self.advance_cache_readers(edges, now_ms, now);
 
         let mut actions = Vec::new();
         for (probe, result) in std::mem::take(&mut self.results) {
@@ -190,14 +200,13 @@ impl Nameserver {
             if has_result {
                 self.results.push((probe, PASS));
             }
-            let first_frame_ms = stream.first_frame(edge, now_ms);
+            let playback = stream.start_playback(edge, now_ms);
             self.connections.push(PlaybackConnection {
                 probe,
                 spec,
                 wait,
-                arrival: if stream.settings.has_audio { FirstMedia::Audio } else { FirstMedia::Video },
                 started: now,
-                first_frame_ms,
+                playback,
                 has_result,
             });
         }
@@ -222,9 +231,23 @@ impl Nameserver {
             if is_closed {
                 state.waits.abandon(&connection.wait);
                 result = Some(no_media());
-            } else if now_ms >= connection.first_frame_ms {
-                state.waits.record_media(&connection.wait, connection.arrival, Duration::ZERO, now);
-                result = Some(ProbeResult::Succeeded(waited));
+            } else if now_ms >= connection.playback.arrives_at {
+                let playback = connection.playback;
+                let decision =
+                    state.waits.record_media(&connection.wait, playback.frame, Duration::ZERO, now);
+                let passes = decision.passes || self.rules == StreamRules::Naive;
+                result = Some(if passes { ProbeResult::Succeeded(waited) } else { no_media() });
+
+                if let Some(read) = decision.cache_read {
+                    self.cache_readers.push(CacheReader {
+                        target: connection.probe.target,
+                        edge: edge_index(connection.spec.key.address),
+                        playback,
+                        read,
+                        started: now,
+                        last_frame_at: now,
+                    });
+                }
             } else {
                 stays_open = true;
                 if !connection.has_result && waited >= connection.spec.check.timeout {
@@ -248,6 +271,34 @@ impl Nameserver {
                 self.connections.push(connection);
             }
         }
+    }
+
+    fn advance_cache_readers(&mut self, edges: &[Edge], now_ms: u64, now: Instant) {
+        for mut reader in std::mem::take(&mut self.cache_readers) {
+            let Some(result) = reader.advance(&edges[reader.edge], now_ms, now) else {
+                self.cache_readers.push(reader);
+                continue;
+            };
+            self.targets.get_mut(&reader.target).unwrap().waits.end_cache_read(&reader.read, result, now);
+        }
+    }
+}
+
+impl CacheReader {
+    /// Returns `None` while the read continues.
+    fn advance(&mut self, edge: &Edge, now_ms: u64, now: Instant) -> Option<CacheReadResult> {
+        if edge.reboot.contains(&now_ms) {
+            return Some(CacheReadResult::Closed);
+        }
+
+        let frame_count = self.playback.frame_count(edge, now_ms);
+        if frame_count == self.read.frame_count {
+            return (now - self.last_frame_at >= self.read.max_silence).then_some(CacheReadResult::Silent);
+        }
+
+        self.read.frame_count = frame_count;
+        self.last_frame_at = now;
+        self.read.is_past_cache(now - self.started).then_some(CacheReadResult::Passed)
     }
 }
 

@@ -3,17 +3,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use steerdns_core::health::stream::media_wait::{FirstFrame, FirstMedia};
 use steerdns_core::health::stream::playlist::{MediaPlaylist, sort_durations};
 
 use crate::support::seeded_rng::SeededRng;
 
-const LISTED_SEGMENTS: usize = 5;
 /// A restart of the encoder resets the sequence number to 0.
 const FIRST_SEQUENCE: u64 = 1000;
 const PART_MS: u64 = 500;
+const FRAME_MS: u64 = 40;
 /// The stream is this old when the nameserver starts.
 pub(super) const START_MS: u64 = 120_000;
-const END_MS: u64 = 500_000;
+const END_MS: u64 = 900_000;
 
 #[derive(Debug)]
 pub(super) struct StreamSettings {
@@ -22,12 +23,18 @@ pub(super) struct StreamSettings {
     has_scene_cuts: bool,
     has_parts: bool,
     /// Whether viewers get media without waiting for a keyframe.
-    pub(super) has_audio: bool,
+    has_audio: bool,
+    /// Whether viewers start with the frames since the last keyframe, even during a stall.
+    pub(super) has_frame_cache: bool,
+    /// Whether every viewer starts with the same frame and timestamp.
+    pub(super) is_still_picture: bool,
     /// Whether a segment is listed before it exists.
     pub(super) has_late_uploads: bool,
     has_last_modified: bool,
     /// MediaMTX never lowers the target duration, and ffmpeg does.
     keeps_target_duration: bool,
+    /// ZLMediaKit lists three.
+    listed_segments: usize,
 }
 
 pub(super) struct Stream {
@@ -36,6 +43,15 @@ pub(super) struct Stream {
     segments: Vec<Segment>,
     /// The sequence number of the segment that every edge lacks.
     pub(super) missing_segment: Option<u64>,
+}
+
+/// How a viewer's stream starts.
+#[derive(Clone, Copy)]
+pub(super) struct PlaybackStart {
+    pub(super) frame: FirstFrame,
+    pub(super) arrives_at: u64,
+    /// When the packager had the frame.
+    source_ms: u64,
 }
 
 struct Segment {
@@ -55,6 +71,21 @@ pub(super) struct Edge {
     pub(super) reboot: Range<u64>,
 }
 
+impl Edge {
+    /// Returns the packager's time of the newest media on this edge.
+    fn source_ms(&self, now_ms: u64) -> u64 {
+        let received_at = if self.stall.contains(&now_ms) { self.stall.start } else { now_ms };
+        received_at - self.delay_ms
+    }
+}
+
+impl PlaybackStart {
+    /// Returns how many frames the viewer has received.
+    pub(super) fn frame_count(&self, edge: &Edge, now_ms: u64) -> u32 {
+        (edge.source_ms(now_ms).saturating_sub(self.source_ms) / FRAME_MS + 1) as u32
+    }
+}
+
 impl Stream {
     pub(super) fn new(rng: &mut SeededRng) -> Stream {
         let settings = StreamSettings {
@@ -63,9 +94,12 @@ impl Stream {
             has_scene_cuts: rng.next_bool(40),
             has_parts: rng.next_bool(20),
             has_audio: rng.next_bool(25),
+            has_frame_cache: rng.next_bool(50),
+            is_still_picture: rng.next_bool(25),
             has_late_uploads: rng.next_bool(20),
             has_last_modified: rng.next_bool(50),
             keeps_target_duration: rng.next_bool(50),
+            listed_segments: [3, 5][rng.next_below(2)],
         };
 
         let mut keyframes = vec![rng.next_u64_below(1000)];
@@ -91,21 +125,17 @@ impl Stream {
     /// Returns the playlist that `edge` serves, and its age according to `Last-Modified`.
     pub(super) fn playlist(&self, edge: &Edge, now_ms: u64) -> (MediaPlaylist, Duration) {
         let fetched_at = now_ms - (now_ms + edge.cache_phase_ms) % edge.cache_ms.max(1);
-        let source_ms =
-            if edge.stall.contains(&fetched_at) { edge.stall.start } else { fetched_at } - edge.delay_ms;
+        let source_ms = edge.source_ms(fetched_at);
         let count = self.segments.partition_point(|segment| segment.listed_at <= source_ms);
         let newest = &self.segments[count - 1];
-        let listed = &self.segments[count - LISTED_SEGMENTS.min(newest.sequence as usize + 1)..count];
+        let listed =
+            &self.segments[count - self.settings.listed_segments.min(newest.sequence as usize + 1)..count];
 
         let mut durations: Vec<_> =
             listed.iter().map(|segment| Duration::from_millis(segment.duration_ms)).collect();
         sort_durations(&mut durations);
         let announced = if self.settings.keeps_target_duration { &self.segments[..count] } else { listed };
-        let mut longest_ms = announced.iter().map(|segment| segment.duration_ms).max().unwrap();
-        // A steady source that abruptly exceeds its target duration counts as stalled, so this one announces the change.
-        if durations[durations.len() - 1] <= durations[0].mul_f64(1.1) {
-            longest_ms = longest_ms.max(self.segments[count].duration_ms);
-        }
+        let longest_ms = announced.iter().map(|segment| segment.duration_ms).max().unwrap();
 
         let parts = if self.settings.has_parts { (source_ms - newest.listed_at) / PART_MS } else { 0 };
         let playlist = MediaPlaylist {
@@ -124,11 +154,24 @@ impl Stream {
         (playlist, Duration::from_secs(age_secs))
     }
 
-    /// Returns when a viewer who joins `edge` at `now_ms` receives the first frame.
-    pub(super) fn first_frame(&self, edge: &Edge, now_ms: u64) -> u64 {
-        let next = self.keyframes.partition_point(|keyframe| keyframe + edge.delay_ms <= now_ms);
-        let frame = if self.settings.has_audio { now_ms + 20 } else { self.keyframes[next] + edge.delay_ms };
-        if edge.stall.contains(&frame) { self.first_frame(edge, edge.stall.end) } else { frame }
+    pub(super) fn start_playback(&self, edge: &Edge, now_ms: u64) -> PlaybackStart {
+        let newest_ms = edge.source_ms(now_ms);
+        let next = self.keyframes.partition_point(|keyframe| *keyframe <= newest_ms);
+        let (media, source_ms, arrives_at) = if self.settings.has_frame_cache {
+            (FirstMedia::Video, self.keyframes[next - 1], now_ms + 20)
+        } else if self.settings.has_audio {
+            (FirstMedia::Audio, newest_ms + 20, now_ms + 20)
+        } else {
+            (FirstMedia::Video, self.keyframes[next], self.keyframes[next] + edge.delay_ms)
+        };
+
+        let is_stalled = edge.stall.contains(&now_ms) || edge.stall.contains(&arrives_at);
+        if is_stalled && !self.settings.has_frame_cache {
+            return self.start_playback(edge, edge.stall.end);
+        }
+
+        let fingerprint = if self.settings.is_still_picture { 0 } else { source_ms as u32 };
+        PlaybackStart { frame: FirstFrame { media, fingerprint }, arrives_at, source_ms }
     }
 }
 

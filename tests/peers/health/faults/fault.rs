@@ -13,9 +13,8 @@ use crate::support::web::alive_http_check;
 
 /// The check's `max_age`.
 const MAX_AGE: Duration = Duration::from_secs(4);
-/// The number of FLV tags that the check requires. node-media-server caches one second of a stream, about
-/// fifty tags, and sends it even without a publisher.
-const REQUIRED_FLV_TAGS: u32 = 80;
+/// How long a stall can hide behind cached frames, which node-media-server sends even without a publisher.
+const CACHED_FRAMES_DELAY: Duration = Duration::from_secs(17);
 
 /// A fault that the test injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,10 +108,14 @@ pub(crate) fn probe_cases(addrs: &ListenAddrs) -> Vec<ProbeCase> {
         max_age: Some(MAX_AGE),
         segments: Some(false),
     };
-    let flv = FlvCheck { resource: http_resource("/live/show.flv"), min_tags: REQUIRED_FLV_TAGS };
+    let flv = FlvCheck { resource: http_resource("/live/show.flv") };
     let srt = SrtCheck { streamid: None, on_reject: SrtRejectPolicy::Pass, publish: None };
     let case = |label, kind, addr, server, checks_stream, transport, error_response: fn(&[u8]) -> Vec<u8>| {
-        let extra_delay = if label == "hls" { MAX_AGE } else { Duration::ZERO };
+        let extra_delay = match label {
+            "hls" => MAX_AGE,
+            "flv" => CACHED_FRAMES_DELAY,
+            _ => Duration::ZERO,
+        };
         ProbeCase { label, kind, addr, server, checks_stream, transport, error_response, extra_delay }
     };
     vec![
