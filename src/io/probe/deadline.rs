@@ -64,8 +64,12 @@ impl ProbeDeadline {
         self.is_connected.store(true, Relaxed);
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected.load(Relaxed)
+    }
+
     fn current_timeout(&self) -> Duration {
-        if self.is_connected.load(Relaxed) { self.connected_timeout } else { self.timeout }
+        if self.is_connected() { self.connected_timeout } else { self.timeout }
     }
 
     /// Returns the time since the probe started, excluding stalls.
@@ -136,6 +140,10 @@ impl ProbeDeadline {
 
     pub(super) fn remaining(&self) -> Duration {
         self.current_timeout().saturating_sub(self.elapsed())
+    }
+
+    pub(super) fn remaining_once_connected(&self) -> Duration {
+        self.connected_timeout.saturating_sub(self.elapsed())
     }
 
     /// Returns how long a probe keeps its published test stream open, so that a media server that rejects it

@@ -9,6 +9,7 @@ use super::ProbeContext;
 use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::flv_tags::FlvTagCounter;
+use super::held_response::request_stream;
 use super::http::client::{HttpConnection, HttpOrigin, ProbeRequest, convert_hyper_error};
 use super::playback::{LAYER, MediaSource, wait_for_media};
 use super::secret_key::{headers_with_key, path_with_key};
@@ -43,7 +44,8 @@ pub(super) async fn probe_flv(
     let path = path_with_key(&check.resource.path, probe.secrets());
     let headers = headers_with_key(&check.resource.headers, probe.secrets());
     let request = ProbeRequest { headers: &headers, ..ProbeRequest::get(&path) };
-    let response = connection.send_request(request, &deadline).await?;
+    let exchange = connection.send_request(request, &deadline);
+    let response = request_stream(probe, &origin, &check.resource.path, &deadline, exchange).await?;
     let status = response.status();
     if !status.is_success() {
         return Err(ProbeError::http_status(status, format!("for `{}`", check.resource.path)));

@@ -12,6 +12,7 @@
 //!               hls/segments identifies its newest segments, and hls/media requests them; hls/session keeps a viewer's state,
 //!               and http/keep_alive a probe's connection
 //!     flv       plays a stream until media tags arrive (flv_tags)
+//!               held_response tells a missing stream from a hang, for flv and hls
 //!     playback  the wait for media of rtmp/play and flv; media_frames recognizes the frames that a player can decode
 //!     webrtc    whip sends OPTIONS, or an offer (sdp) and one connectivity check (ice); stun sends a binding request
 //!     grpc      calls the health service
@@ -39,6 +40,7 @@ mod flv;
 mod flv_tags;
 mod graceful_close;
 mod grpc;
+mod held_response;
 mod hls;
 mod http;
 mod icmp;

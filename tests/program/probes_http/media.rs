@@ -405,3 +405,29 @@ async fn repeated_frame_brings_back_only_the_server_of_a_file() {
         assert!(started.elapsed() < TEST_TIMEOUT, "the file never passed");
     }
 }
+
+#[tokio::test]
+async fn held_response_is_a_missing_stream_only_if_the_server_responds_otherwise() {
+    const HANG: &str = "request: no response within 2000 ms";
+    const MISSING: &str = "media: no response within 2000 ms for `/live/a.flv`, although the server responds; \
+                           the stream may be missing";
+
+    let mut probes = Vec::new();
+    for (root_status, expected) in [(Some(404), MISSING), (Some(503), HANG), (Some(429), HANG), (None, HANG)]
+    {
+        let addr = start_web_server(None, move |request: BufferedRequest| async move {
+            match root_status {
+                Some(code) if request.uri().path() == "/" => status_response(code, ""),
+                _ => std::future::pending().await,
+            }
+        })
+        .await;
+        for kind in [flv_check(), CheckKind::Hls(live_hls("/live/a.flv"))] {
+            let prober = TestProber::new(kind, addr).with_timeout(EXPIRING_TIMEOUT);
+            probes.push((tokio::spawn(async move { prober.probe_result().await }), expected));
+        }
+    }
+    for (probe, expected) in probes {
+        assert_eq!(probe.await.unwrap(), expected);
+    }
+}

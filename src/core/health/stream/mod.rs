@@ -4,6 +4,7 @@
 //! StreamMonitor        what the targets of one check show together; has the methods that return results
 //!   playlist           whether a target's HLS playlist advances; position follows it, also across several packagers
 //!   media_wait         how long an FLV or RTMP target may take to send media; frame_cache finds out whether that is live
+//! held_response        whether a request times out only because the stream is missing
 //! segment_cursor       which HLS segment a target's probes request, and when a bad one counts
 //! ```
 //!
@@ -11,6 +12,7 @@
 //! target is new and the stream has not stalled elsewhere. Any other target must show progress before it passes.
 
 pub mod frame_cache;
+pub mod held_response;
 pub mod media_wait;
 pub mod playlist;
 mod position;

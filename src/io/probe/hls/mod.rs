@@ -15,6 +15,7 @@ use self::segments::segment_window;
 use self::session::{FetchOutcome, HlsResponse, HlsSession, MAX_SESSION_AGE};
 use super::ProbeContext;
 use super::error::ProbeError;
+use super::held_response::request_stream;
 use super::http::body::BodyReader;
 use super::http::client::HttpOrigin;
 use super::http::keep_alive::KeepAliveClient;
@@ -186,11 +187,18 @@ async fn fetch_playlist(
     details: &mut Vec<ProbeDetail>,
 ) -> Result<FetchedPlaylist, (HlsFailure, ProbeError)> {
     let failed = |error: ProbeError| (HlsFailure::Node, error);
-    let received =
-        match session.fetch(probe, client, path, &check.resource.headers, details).await.map_err(failed)? {
-            FetchOutcome::Received(received) => received,
-            FetchOutcome::Elsewhere(error) => return Err((HlsFailure::Rejected, error)),
-        };
+    let origin = client.origin.clone();
+    let request = Box::pin(session.fetch(probe, client, path, &check.resource.headers, details));
+    let outcome = if check.live {
+        request_stream(probe, &origin, &check.resource.path, &probe.deadline, request).await
+    } else {
+        request.await
+    };
+
+    let received = match outcome.map_err(failed)? {
+        FetchOutcome::Received(received) => received,
+        FetchOutcome::Elsewhere(error) => return Err((HlsFailure::Rejected, error)),
+    };
     let kind =
         if received.response.status().is_server_error() { HlsFailure::Node } else { HlsFailure::Rejected };
     received.require_success(probe).map_err(|error| (kind, error))?;

@@ -49,6 +49,7 @@ enum Invariant {
     HealthyEdgeStays,
     StalledEdgeStaysOut,
     SharedStallMovesNoClient,
+    OnlyFrozenSiteLosesClients,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -57,6 +58,8 @@ enum StallScope {
     Edge,
     Site,
     Everywhere,
+    /// The first site freezes, and takes the encoder with it.
+    FrozenSource,
 }
 
 struct Scenario {
@@ -99,8 +102,13 @@ impl Scenario {
         let mut rng = SeededRng::new(seed);
         let is_hls = rng.next_bool(50);
         let stream = Stream::new(&mut rng);
-        let scope = [StallScope::Nowhere, StallScope::Edge, StallScope::Site, StallScope::Everywhere]
-            [rng.next_below(4)];
+        let scope = [
+            StallScope::Nowhere,
+            StallScope::Edge,
+            StallScope::Site,
+            StallScope::Everywhere,
+            StallScope::FrozenSource,
+        ][rng.next_below(5)];
 
         let cache_ms = [0, 1000, 3000][rng.next_below(3)];
         let delays_ms = SITES.map(|_| rng.next_u64_below(MAX_DELAY_MS));
@@ -121,15 +129,20 @@ impl Scenario {
                 StallScope::Nowhere => false,
                 StallScope::Edge => index == 0,
                 StallScope::Site => index % SITES.len() == 0,
-                StallScope::Everywhere => true,
+                StallScope::Everywhere | StallScope::FrozenSource => true,
             };
+            edge.freezes = scope == StallScope::FrozenSource && index % SITES.len() == 0;
             if is_stalled {
                 edge.stall = stall.start + edge.delay_ms..stall.end + edge.delay_ms;
             }
         }
 
-        let [reboot_at, restart_at, new_edge_at] =
+        let [reboot_at, restart_at, mut new_edge_at] =
             [(); 3].map(|()| rng.next_bool(50).then(|| choose_time(&mut rng, detected_by, 30_000)));
+        // The new edge has no symptom until its first probe has timed out.
+        if scope == StallScope::FrozenSource {
+            new_edge_at = None;
+        }
         // A restart before the new edge's first result is a first start for that edge.
         let restart_at =
             restart_at.filter(|at| new_edge_at.is_none_or(|added| !(added..added + 13_000).contains(at)));
@@ -176,6 +189,16 @@ impl Scenario {
         moved_ms: &mut [u64; 3],
         now_ms: u64,
     ) -> Option<Invariant> {
+        if self.scope == StallScope::FrozenSource
+            && (self.stall.start..self.stall.end + MAX_DELAY_MS).contains(&now_ms)
+        {
+            let is_right = is_in_sites(&answers[0], 1..3)
+                && is_in_sites(&answers[1], 1..2)
+                && is_in_sites(&answers[2], 2..3);
+            let is_detected = (self.detected_by..self.stall.end).contains(&now_ms);
+            return (is_detected && !is_right).then_some(Invariant::OnlyFrozenSiteLosesClients);
+        }
+
         if self.scope == StallScope::Everywhere
             && (self.stall.start..self.stall.end + MAX_DELAY_MS).contains(&now_ms)
         {
@@ -183,7 +206,7 @@ impl Scenario {
             let is_still = !self.is_hls && settings.has_frame_cache && settings.is_still_picture;
             let max_moved_ms = if is_still { MAX_STILL_MOVED_MS } else { MAX_MOVED_MS };
             for (site, answer) in answers.iter().enumerate() {
-                if answer.is_empty() || answer.iter().any(|edge| edge % SITES.len() != site) {
+                if !is_in_sites(answer, site..site + 1) {
                     moved_ms[site] += STEP_MS;
                     if now_ms > self.detected_by || moved_ms[site] > max_moved_ms {
                         return Some(Invariant::SharedStallMovesNoClient);
@@ -218,12 +241,18 @@ impl Scenario {
 
         let edge = &self.edges[index];
         let restart_ms = self.restart_at.map_or(0, |_| RETURN_MS);
-        let outages = [(&edge.stall, RETURN_MS), (&edge.reboot, RETURN_MS + restart_ms)];
+        // A probe that waits for a response must time out first.
+        let held_ms = if edge.freezes || self.stream.settings.holds_responses { 3500 } else { 0 };
+        let outages = [(&edge.stall, RETURN_MS + held_ms), (&edge.reboot, RETURN_MS + restart_ms)];
         let is_excused = outages.iter().any(|(outage, margin)| {
             !outage.is_empty() && (outage.start..outage.end + margin).contains(&now_ms)
         });
         now_ms >= up_at && !is_excused
     }
+}
+
+fn is_in_sites(answer: &[usize], sites: Range<usize>) -> bool {
+    !answer.is_empty() && answer.iter().all(|edge| sites.contains(&(edge % SITES.len())))
 }
 
 /// Returns the time in docs/streaming.md, "Checking an edge".
@@ -263,7 +292,7 @@ fn naive_rules_violate_each_invariant() {
     let mut violated = BTreeSet::new();
     for seed in 0..500 {
         violated.extend(Scenario::new(seed).run(StreamRules::Naive).err().map(|(invariant, _)| invariant));
-        if violated.len() == 3 {
+        if violated.len() == 4 {
             return;
         }
     }

@@ -14,6 +14,7 @@ use steerdns_core::health::check::CheckKind;
 use steerdns_core::health::http_resource::HlsCheck;
 use steerdns_core::health::scheduler::{ProbeId, ProbeScheduler, SchedulerAction};
 use steerdns_core::health::stream::frame_cache::{CacheRead, CacheReadResult};
+use steerdns_core::health::stream::held_response::classify_timeout;
 use steerdns_core::health::stream::media_wait::{MediaTimeout, MediaWait, MediaWaits, WATCH_LIMIT};
 use steerdns_core::health::stream::playlist::{MediaPlaylist, PlaylistObservation, PlaylistProgress};
 use steerdns_core::health::stream::segment_cursor::{
@@ -32,6 +33,7 @@ const PASS: ProbeResult = ProbeResult::Succeeded(Duration::from_millis(50));
 pub(super) enum StreamRules {
     Production,
     /// A playlist fails after three target durations without a change, and any media must arrive within `timeout`.
+    /// A held response is a hang.
     Naive,
 }
 
@@ -46,6 +48,8 @@ pub(super) struct Nameserver {
     cache_readers: Vec<CacheReader>,
     /// The results that the next step delivers.
     results: Vec<(ProbeId, ProbeResult)>,
+    /// The probes that get no response, and their deadlines.
+    timeouts: Vec<(ProbeId, FailureCause, Instant)>,
     worker: Worker,
 }
 
@@ -93,6 +97,7 @@ impl Nameserver {
             connections: Vec::new(),
             cache_readers: Vec::new(),
             results: Vec::new(),
+            timeouts: Vec::new(),
             worker: Worker::default(),
         };
         server.load_targets(now);
@@ -134,6 +139,9 @@ impl Nameserver {
     pub(super) fn step(&mut self, stream: &Stream, edges: &[Edge], now_ms: u64, now: Instant) -> bool {
         self.advance_connections(edges, now_ms, now);
         self.advance_cache_readers(edges, now_ms, now);
+        for (probe, cause, _) in self.timeouts.extract_if(.., |(_, _, deadline)| now >= *deadline) {
+            self.results.push((probe, ProbeResult::Failed(cause)));
+        }
 
         let mut actions = Vec::new();
         for (probe, result) in std::mem::take(&mut self.results) {
@@ -184,6 +192,12 @@ impl Nameserver {
         if edge.reboot.contains(&now_ms) {
             state.cursor.record_failed_probe();
             self.results.push((probe, ProbeResult::Failed(FailureCause::refused("connect"))));
+        } else if edge.stall.contains(&now_ms) && (edge.freezes || stream.settings.holds_responses) {
+            state.cursor.record_failed_probe();
+            let has_control_response = !edge.freezes && self.rules == StreamRules::Production;
+            let timeout = FailureCause::new("request", "no response");
+            let cause = classify_timeout(timeout, "/monitor", has_control_response.then_some(404));
+            self.timeouts.push((probe, cause, now + spec.check.timeout));
         } else if let CheckKind::Hls(check) = &spec.check.kind {
             let (playlist, age) = stream.playlist(edge, now_ms);
             let observation = PlaylistObservation { playlist: &playlist, age, local_pause: Duration::ZERO };

@@ -28,6 +28,8 @@ pub(super) struct StreamSettings {
     pub(super) has_frame_cache: bool,
     /// Whether every viewer starts with the same frame and timestamp.
     pub(super) is_still_picture: bool,
+    /// Whether a stalled edge holds back its response, as it does for HLS and HTTP-FLV.
+    pub(super) holds_responses: bool,
     /// Whether a segment is listed before it exists.
     pub(super) has_late_uploads: bool,
     has_last_modified: bool,
@@ -69,6 +71,8 @@ pub(super) struct Edge {
     pub(super) cache_phase_ms: u64,
     pub(super) stall: Range<u64>,
     pub(super) reboot: Range<u64>,
+    /// Whether the edge only accepts connections during its stall.
+    pub(super) freezes: bool,
 }
 
 impl Edge {
@@ -96,6 +100,7 @@ impl Stream {
             has_audio: rng.next_bool(25),
             has_frame_cache: rng.next_bool(50),
             is_still_picture: rng.next_bool(25),
+            holds_responses: rng.next_bool(20),
             has_late_uploads: rng.next_bool(20),
             has_last_modified: rng.next_bool(50),
             keeps_target_duration: rng.next_bool(50),
