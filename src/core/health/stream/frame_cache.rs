@@ -7,9 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::PriorStatus;
-use super::media_wait::MAX_KEYFRAME_WAIT;
+use super::{MAX_KEYFRAME_INTERVAL, PriorStatus};
 
+/// How long a moving picture can start with the same frame, including jitter.
+const MAX_REPEAT_TIME: Duration = MAX_KEYFRAME_INTERVAL.saturating_add(Duration::from_millis(500));
 /// A server has sent its cache within this time. Live frames are closer together than this.
 const CACHE_TRANSFER_TIME: Duration = Duration::from_secs(5);
 
@@ -145,7 +146,7 @@ impl FrameCacheTracker {
 
     fn record_progress(&mut self, now: Instant) {
         self.progress = FrameProgress::Seen;
-        self.next_read = Some(now + MAX_KEYFRAME_WAIT);
+        self.next_read = Some(now + MAX_REPEAT_TIME);
     }
 }
 

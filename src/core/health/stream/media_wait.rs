@@ -8,16 +8,13 @@
 use std::time::{Duration, Instant};
 
 use super::frame_cache::{CacheRead, CacheReadResult, FrameCacheTracker, FrameDecision};
-use super::{ObservedTarget, PriorStatus, StreamMonitor};
+use super::{MAX_KEYFRAME_INTERVAL, ObservedTarget, PriorStatus, StreamMonitor};
 use crate::health::adaptive_timeout::PeakDuration;
 
-/// The default of x264 and ffmpeg is 250 frames, which take this long at 25 frames per second.
-pub(super) const MAX_KEYFRAME_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a watcher waits for media.
 pub const WATCH_LIMIT: Duration = Duration::from_secs(12);
 /// Allows for jitter and a retransmission.
 const ARRIVAL_MARGIN: Duration = Duration::from_millis(500);
-pub(super) const MAX_KEYFRAME_WAIT: Duration = MAX_KEYFRAME_INTERVAL.saturating_add(ARRIVAL_MARGIN);
 /// Media that arrives this soon comes from a cache or an audio track, and has not waited for a keyframe.
 const PROMPT_WAIT: Duration = Duration::from_millis(500);
 /// The measured waits are trusted once keyframes at scene changes would give such short ones this rarely.

@@ -28,6 +28,9 @@ use super::target::ProbeSpec;
 use super::target_status::MAX_VERDICT_AGE;
 use super::verdict::Verdict;
 
+/// The default of x264 and ffmpeg is 250 frames, which take this long at 25 frames per second.
+const MAX_KEYFRAME_INTERVAL: Duration = Duration::from_secs(10);
+
 /// What earlier probes have shown about a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PriorStatus {

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::media_wait::MAX_KEYFRAME_INTERVAL;
 use super::position::{PlaylistPosition, PositionTracker};
-use super::{ObservedTarget, PriorStatus, StreamMonitor};
+use super::{MAX_KEYFRAME_INTERVAL, ObservedTarget, PriorStatus, StreamMonitor};
 use crate::health::http_resource::HlsCheck;
 use crate::health::target_status::MAX_VERDICT_AGE;
 use crate::health::verdict::FailureCause;
