@@ -79,6 +79,8 @@ enum ProgressEvidence {
     Seen,
     /// The target passes unless the stream stalls everywhere else.
     Presumed,
+    /// Only `Last-Modified` has shown progress. Once that has brought the target up, the stall limit applies.
+    Fresh,
     #[default]
     Required,
 }
@@ -177,10 +179,14 @@ impl StreamMonitor {
         match progress.evidence {
             ProgressEvidence::Seen => self.record_progress(target.spec, unchanged_since + limit),
             ProgressEvidence::Presumed => {}
+            ProgressEvidence::Fresh if target.status == PriorStatus::Up => {}
             // A single pass would bring up a new target, so the header counts only toward `rise`.
-            ProgressEvidence::Required
-                if target.status == PriorStatus::Down && observation.is_fresh(unchanged_for) => {}
-            ProgressEvidence::Required => {
+            ProgressEvidence::Required | ProgressEvidence::Fresh
+                if target.status == PriorStatus::Down && observation.is_fresh(unchanged_for) =>
+            {
+                progress.evidence = ProgressEvidence::Fresh;
+            }
+            ProgressEvidence::Required | ProgressEvidence::Fresh => {
                 let next = playlist.next_sequence();
                 return fail(format!("has not advanced since it was first seen; waiting for segment {next}"));
             }
