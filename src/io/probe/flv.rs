@@ -3,7 +3,7 @@
 
 use http_body_util::BodyExt;
 use hyper::StatusCode;
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 
 use super::ProbeContext;
 use super::deadline::ProbeDeadline;
@@ -26,8 +26,6 @@ struct FlvPlayback {
     /// The body arrives only while this exists.
     _connection: HttpConnection,
     counter: FlvTagCounter,
-    /// Whether the response has a length, which a live stream does not.
-    is_file: bool,
 }
 
 /// Probes an HTTP-FLV stream by playing it until audio or video arrives.
@@ -52,9 +50,7 @@ pub(super) async fn probe_flv(
     }
 
     let body = response.into_body();
-    let is_file = body.size_hint().exact().is_some();
-    let playback =
-        FlvPlayback { status, body, _connection: connection, counter: FlvTagCounter::default(), is_file };
+    let playback = FlvPlayback { status, body, _connection: connection, counter: FlvTagCounter::default() };
     wait_for_media(probe, playback, &deadline).await
 }
 
@@ -94,7 +90,7 @@ impl MediaSource for FlvPlayback {
         while self.counter.media_count() <= count {
             let is_open = self.receive_more().await.map_err(|_| CacheReadResult::Closed)?;
             if !is_open {
-                return Err(if self.is_file { CacheReadResult::Passed } else { CacheReadResult::Closed });
+                return Err(CacheReadResult::Ended);
             }
         }
         Ok(self.counter.media_count())

@@ -58,10 +58,12 @@ pub struct CacheRead {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CacheReadResult {
-    /// A live frame has arrived, or the end of a file, which has none.
+    /// A live frame has arrived.
     Passed,
+    /// The response was complete, as that of a file is.
+    Ended,
     Silent,
-    /// The connection ended, which says nothing about the cache.
+    /// The connection broke, which says nothing about the cache.
     Closed,
 }
 
@@ -140,7 +142,8 @@ impl FrameCacheTracker {
             CacheReadResult::Silent => {
                 self.progress = FrameProgress::Stalled { cached_frames: read.frame_count }
             }
-            CacheReadResult::Closed => {}
+            CacheReadResult::Ended if !self.is_stalled() => self.record_progress(now),
+            CacheReadResult::Ended | CacheReadResult::Closed => {}
         }
     }
 
@@ -224,6 +227,19 @@ mod tests {
         target.end_read(22, &read, CacheReadResult::Closed);
         assert!(!target.probe(23, 1).passes);
         assert!(target.probe(24, 2).passes && target.probe(25, 2).passes);
+    }
+
+    #[test]
+    fn file_returns_after_an_outage_but_a_broken_connection_does_not() {
+        for (result, passes) in [(CacheReadResult::Ended, true), (CacheReadResult::Closed, false)] {
+            let mut target = TestTarget::new(PriorStatus::Down);
+            target.probe(0, 1);
+            target.tracker.require_progress();
+
+            let read = target.probe(60, 1).cache_read.unwrap();
+            target.end_read(60, &read, result);
+            assert_eq!(target.probe(61, 1).passes, passes);
+        }
     }
 
     #[test]
