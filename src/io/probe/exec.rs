@@ -130,10 +130,20 @@ fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool
     match status.code() {
         _ if !check.expected_statuses.is_empty() => false,
         Some(0 | 2) => true,
-        Some(1) => is_plugin_output(stdout, &["warn", "warning"]),
-        Some(3) => stdout.trim().is_empty() || is_plugin_output(stdout, &["unknown"]),
+        Some(1) => is_plugin_output(stdout, &["warn", "warning", "state_warning"]),
+        Some(3) => {
+            stdout.trim().is_empty()
+                || is_plugin_error(stdout)
+                || is_plugin_output(stdout, &["unknown", "state_unknown"])
+        }
         _ => false,
     }
+}
+
+/// Returns whether a standard plugin or NRPE could not run. Their messages for that lack the word UNKNOWN.
+fn is_plugin_error(stdout: &str) -> bool {
+    let prefixes = ["check_", "Usage:", "NRPE:", "Remote command execution failed"];
+    stdout.lines().any(|line| prefixes.iter().any(|prefix| line.starts_with(prefix)))
 }
 
 /// Returns whether `stdout` has performance data, or one of `status_words` in its first line. A JSON object, and a word
@@ -351,6 +361,11 @@ mod tests {
     fn status_3_fails_unless_it_is_silent_or_from_a_plugin() {
         for output in
             ["", " \n", "HTTP UNKNOWN - no key", "Unknown: no key", "[UNKNOWN] no key", "no key | load=U"]
+        {
+            assert!(evaluate_to_string(3 << 8, output).starts_with("local: "), "{output}");
+        }
+        for output in
+            ["Usage:", "check_http: file does not exist", "NRPE: Unable to read output", "STATE_UNKNOWN"]
         {
             assert!(evaluate_to_string(3 << 8, output).starts_with("local: "), "{output}");
         }

@@ -320,9 +320,10 @@ async fn exec_probe_parses_output_of_the_check_tcp_plugin() {
     drop(listener);
     let (result, _) = probe_with_details(check(&[]), open, LONG_TIMEOUT).await;
     assert!(result.starts_with("command: ") && result.contains("refused"), "{result}");
-    // The plugin prints only its usage.
-    let (result, _) = probe_with_details(check(&["--nonsense"]), open, LONG_TIMEOUT).await;
-    assert!(result.starts_with("command: exited with status 3"), "{result}");
+    assert_eq!(
+        probe_with_details(check(&["--nonsense"]), open, LONG_TIMEOUT).await.0.get(..6),
+        Some("Local(")
+    );
     // A port that never responds: the plugin's timeout exceeds the probe's.
     let (result, _) =
         probe_with_details(check(&["-s", "x", "-e", "y", "-t", "30"]), open_silent_port(), SHORT_TIMEOUT)
