@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::admission::SlotBounds;
 use super::choose::{PoolAvailability, PoolStatus};
-use super::reserve::ReserveLevel;
+use super::reserve::{OpenReserve, ReserveLevel};
 use super::slots::SLOTS;
 use super::slow_start::{INITIAL_SLOTS, SlowStart};
 use super::ttl_cap::{TtlCap, TtlDeadline, TtlReason, UpcomingOverrides};
@@ -174,12 +174,13 @@ impl PoolHealth {
     }
 
     /// The `slow` members stay in their slow start. A cold cache may report a low load while it struggles.
-    pub(crate) fn with_open_reserves(&self, reserve_level: ReserveLevel, slow: MemberSet) -> PoolHealth {
-        let mut opened = PoolHealth { reserve_level, ..self.clone() };
-        if reserve_level >= ReserveLevel::SlowStart {
-            opened.slow_starts.retain(|(member, _)| slow.contains(*member));
-            opened.bounds.max = SLOTS;
+    pub(crate) fn with_open_reserves(&self, reserve: OpenReserve, slow: MemberSet) -> PoolHealth {
+        let mut opened = PoolHealth { reserve_level: reserve.level, ..self.clone() };
+        opened.bounds.max = opened.bounds.max.max(reserve.min_slots);
+        for (_, slots) in opened.slow_starts.iter_mut().filter(|(member, _)| !slow.contains(*member)) {
+            *slots = reserve.min_slots.max(*slots);
         }
+        opened.slow_starts.retain(|(_, slots)| *slots < SLOTS);
         opened
     }
 

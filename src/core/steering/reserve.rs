@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::slots::SLOTS;
+
 /// Which reserves of a cluster are open. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReserveLevel {
     #[default]
     Closed,
-    /// Slow starts and the client limit do not apply.
+    /// Slow starts and the client limit allow more slots.
     SlowStart,
     /// The cluster accepts clients below `min_nodes`.
     BelowMinNodes,
@@ -25,8 +27,22 @@ impl ReserveLevel {
         [ReserveLevel::Closed, ReserveLevel::SlowStart, ReserveLevel::BelowMinNodes, ReserveLevel::HoldDown];
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenReserve {
+    pub level: ReserveLevel,
+    /// The least number of slots that a slow start or the client limit allows. A cold cache may fail although it reports a
+    /// low load, so it gets no more than necessary.
+    pub min_slots: u8,
+}
+
+impl OpenReserve {
+    pub(crate) fn fully_open(level: ReserveLevel) -> OpenReserve {
+        OpenReserve { level, min_slots: if level == ReserveLevel::Closed { 0 } else { SLOTS } }
+    }
+}
+
 /// The clusters that have an open reserve, by key.
-pub type OpenReserves = BTreeMap<Arc<str>, ReserveLevel>;
+pub type OpenReserves = BTreeMap<Arc<str>, OpenReserve>;
 
 /// How many clients a pool accepts.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,6 +1,6 @@
 //! Opens [reserves](crate::steering::reserve) while clients fit nowhere else, and closes them afterward.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,19 +8,25 @@ use crate::authority::snapshot::{ClusterPools, PoolSnapshot, Snapshot};
 use crate::steering::balance::balancer::LoadBalancer;
 use crate::steering::balance::input::{BalanceInput, WeightedList};
 use crate::steering::balance::output::BalanceSummary;
-use crate::steering::reserve::{OpenReserves, ReserveLevel};
+use crate::steering::reserve::{OpenReserve, OpenReserves, ReserveLevel};
+use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
 
 /// How often an open reserve is reviewed after its hold. Each review computes a fair assignment of all clients.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
+/// Each step opens one more slot of a slow start, or this many for each unit of the neighbors' load above
+/// [`MILD_OVERLOAD`]. A neighbor at twice its capacity opens all of them in four steps.
+const SLOTS_PER_EXCESS_LOAD: f64 = 20.0;
+/// A lower load does not justify warming a cold cache faster than the default `ramp` does.
+const MILD_OVERLOAD: f64 = 1.15;
 
 /// The open reserves, by cluster key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReserveTracker(BTreeMap<Arc<str>, OpenReserve>);
+pub(super) struct ReserveTracker(BTreeMap<Arc<str>, TrackedReserve>);
 
 #[derive(Clone, Copy, Debug)]
-struct OpenReserve {
-    level: ReserveLevel,
+struct TrackedReserve {
+    open: OpenReserve,
     review_at: Instant,
 }
 
@@ -45,7 +51,7 @@ impl ReserveTracker {
             let id = snapshot.plan.inventory.find_id(key);
             id.is_some_and(|id| {
                 summary.clusters[usize::from(id.0)].is_load_known
-                    && has_effect(&snapshot.pools[id], reserve.level)
+                    && has_effect(&snapshot.pools[id], reserve.open.level)
             })
         });
         if !is_applied {
@@ -57,7 +63,7 @@ impl ReserveTracker {
     }
 
     pub(super) fn open_reserves(&self) -> OpenReserves {
-        self.0.iter().map(|(key, reserve)| (Arc::clone(key), reserve.level)).collect()
+        self.0.iter().map(|(key, reserve)| (Arc::clone(key), reserve.open)).collect()
     }
 
     /// Opens the first reserve of each list whose clients do not fit, but only those of the lowest level. Returns whether
@@ -88,13 +94,26 @@ impl ReserveTracker {
             crowded.extend(busy.filter(|list| list.clusters().iter().any(is_overloaded)));
         }
 
-        let needed: BTreeSet<_> =
-            crowded.into_iter().filter_map(|list| self.find_first_reserve(step, list)).collect();
-        let Some(&(lowest, _)) = needed.first() else { return false };
+        // By reserve, the highest reported load among the clusters of the clients that need it.
+        let mut needed: BTreeMap<(ReserveLevel, ClusterId), f64> = BTreeMap::new();
+        for list in crowded {
+            let Some(reserve) = self.find_first_reserve(step, list) else { continue };
+            let clusters = list.clusters().iter().map(|id| &summary.clusters[usize::from(id.0)]);
+            let highest = needed.entry(reserve).or_default();
+            *highest = clusters.map(|cluster| cluster.reported / cluster.capacity).fold(*highest, f64::max);
+        }
+        let Some(&(lowest, _)) = needed.keys().next() else { return false };
 
-        for &(level, id) in needed.iter().filter(|(level, _)| *level == lowest) {
+        for (&(level, id), load) in needed.iter().filter(|((level, _), _)| *level == lowest) {
             let key = Arc::clone(&snapshot.plan.inventory.cluster(id).key);
-            self.0.insert(key, OpenReserve { level, review_at: now + config.hold_time });
+            let mut open = OpenReserve::fully_open(level);
+            if level == ReserveLevel::SlowStart {
+                let opened = self.0.get(&key).map_or(0, |reserve| reserve.open.min_slots);
+                let added = (SLOTS_PER_EXCESS_LOAD * (load - MILD_OVERLOAD)).max(1.0) as u8;
+                open.min_slots =
+                    count_fewest_slots(&snapshot.pools[id]).max(opened).saturating_add(added).min(SLOTS);
+            }
+            self.0.insert(key, TrackedReserve { open, review_at: now + config.hold_time });
         }
         true
     }
@@ -110,7 +129,8 @@ impl ReserveTracker {
         let reserves = reporting.filter_map(|&id| {
             let reserves = step.snapshot.pools[id].pools[list.pool_kind()].reserves.as_ref()?;
             let open = self.0.get(&step.snapshot.plan.inventory.cluster(id).key);
-            Some((reserves.next_level(open.map_or_default(|reserve| reserve.level))?, id))
+            let exhausted = open.filter(|reserve| reserve.open.min_slots == SLOTS);
+            Some((reserves.next_level(exhausted.map_or_default(|reserve| reserve.open.level))?, id))
         });
         reserves.min_by_key(|(level, _)| *level)
     }
@@ -118,7 +138,7 @@ impl ReserveTracker {
     /// Reviews one cluster, because two reserves may each be unneeded only while the other is open. A slow start is not
     /// reviewed. It ends by itself, and resuming it would take clients from caches that they have warmed.
     fn close_unneeded(&mut self, step: FinishedStep<'_>) {
-        let reviewed = self.0.iter_mut().filter(|(_, reserve)| reserve.level > ReserveLevel::SlowStart);
+        let reviewed = self.0.iter_mut().filter(|(_, reserve)| reserve.open.level > ReserveLevel::SlowStart);
         let due = reviewed.min_by_key(|(_, reserve)| reserve.review_at);
         let Some((key, reserve)) = due.filter(|(_, reserve)| reserve.review_at <= step.now) else { return };
         reserve.review_at = step.now + REVIEW_INTERVAL;
@@ -128,6 +148,13 @@ impl ReserveTracker {
             self.0.remove(&key);
         }
     }
+}
+
+/// Returns the lowest number of slots that a pool or a node in rotation has.
+fn count_fewest_slots(pools: &ClusterPools) -> u8 {
+    let node_slots = pools.pools.iter().flat_map(|pool| pool.slots.iter().copied());
+    let pool_slots = pools.pools.iter().map(|pool| pool.pool.open_slots.count_ones() as u8);
+    node_slots.chain(pool_slots).filter(|slots| *slots > 0).min().unwrap_or(0)
 }
 
 fn has_effect(pools: &ClusterPools, level: ReserveLevel) -> bool {

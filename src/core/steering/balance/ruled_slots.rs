@@ -13,7 +13,7 @@ pub(super) enum RuledSlots {
     Stay,
     /// Moving the other slots has not relieved the cluster.
     LeaveLast,
-    /// The cluster is full, and has no other slots to move.
+    /// The cluster is full and has no other slots to move, or its overload keeps growing.
     Leave,
 }
 
@@ -24,11 +24,13 @@ pub(super) fn classify_ruled_slots(
     trends: &[LoadTrend],
     state: &StepState,
 ) -> Vec<RuledSlots> {
-    // Any cluster may be an additional address of spread answers.
-    let has_rules = input.lists().iter().any(WeightedList::has_tiers);
-    let mut has_unruled_slots =
-        vec![input.lists().iter().any(WeightedList::is_spread); input.clusters().len()];
-    if has_rules {
+    let mut has_unruled_slots = vec![false; input.clusters().len()];
+    if input.lists().iter().any(WeightedList::has_tiers) {
+        // Any cluster of a list may be an additional address of its answers.
+        for id in input.lists().iter().filter(|list| list.is_spread()).flat_map(WeightedList::clusters) {
+            has_unruled_slots[usize::from(id.0)] = true;
+        }
+
         for group in state.groups.iter().filter(|group| group.slot_demand > 0.0) {
             for rank in [group.first_open_rank, group.rank] {
                 let cluster = input.lists()[group.list as usize].cluster_at(rank);
@@ -47,6 +49,8 @@ pub(super) fn classify_ruled_slots(
             Some(report) if !has_unruled_slots && report.utilization >= config.watermarks.high() => {
                 RuledSlots::Leave
             }
+            // The other slots may have no clients, so waiting would let a surge of the rule's clients grow.
+            Some(report) if report.utilization >= 1.0 && trend.is_growing() => RuledSlots::Leave,
             Some(_) if trend.is_stuck(cluster, config) => RuledSlots::LeaveLast,
             Some(_) => RuledSlots::Stay,
         });

@@ -34,6 +34,10 @@ const MIN_LASTING_EXCESS: f64 = 0.03;
 const FULL_WEIGHT_TIME: Duration = Duration::from_secs(35);
 /// The time in which relief moves all the slots that it can, and the average shows the effect.
 const RELIEF_TIME: Duration = Duration::from_secs(15);
+/// A load must rise for this long to be a growing audience. Nodes report one step in turn, and noise rises briefly.
+const MIN_GROWTH_MS: u64 = 6_000;
+/// A smaller change is not a rise.
+const MIN_GROWTH_STEP: f64 = 0.005;
 /// A load that has fallen for a while loses this multiple of its distance below the average in another 30 seconds.
 const PROJECTED_FALL: f64 = 6.0;
 
@@ -47,6 +51,9 @@ pub(super) struct LoadTrend {
     full_time: Duration,
     /// `None` while the load is below the full watermark.
     last_full: Option<FullReport>,
+    last_load: f64,
+    /// When the load first and last rose since it last fell or paused.
+    growth_ms: Option<(u64, u64)>,
 }
 
 /// A report at or above the full watermark.
@@ -74,6 +81,7 @@ impl LoadTrend {
         let measured_ms = now_ms.saturating_sub(duration_to_millis(report.age));
         let watermarks = &config.watermarks;
         let rise = self.update_average(report, watermarks.low(), elapsed);
+        self.update_growth(load, measured_ms);
         let busy_ms = self.update_busy_span(load, watermarks.low(), measured_ms);
 
         if load < watermarks.full() {
@@ -104,6 +112,19 @@ impl LoadTrend {
         };
         let fall = PROJECTED_FALL * (average - report.utilization);
         self.full_time >= RELIEF_TIME && report.utilization - fall >= config.watermarks.full()
+    }
+
+    pub(super) fn is_growing(&self) -> bool {
+        self.growth_ms.is_some_and(|(first_ms, last_ms)| last_ms >= first_ms + MIN_GROWTH_MS)
+    }
+
+    fn update_growth(&mut self, load: f64, measured_ms: u64) {
+        let previous = std::mem::replace(&mut self.last_load, load);
+        if load > previous + MIN_GROWTH_STEP {
+            self.growth_ms.get_or_insert((measured_ms, measured_ms)).1 = measured_ms;
+        } else {
+            self.growth_ms.take_if(|(_, last_ms)| load < previous || measured_ms > *last_ms + MAX_DIP_MS);
+        }
     }
 
     /// Returns the rise, at least 0.0.

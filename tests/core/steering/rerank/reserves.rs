@@ -28,7 +28,7 @@ fn run(sim: &mut SimServer, reranker: &mut Reranker, loads: [f64; 4], seconds: u
 }
 
 fn sin_reserve(sim: &SimServer) -> Option<ReserveLevel> {
-    sim.snapshot.rank_adjustments.open_reserves.get("sin").copied()
+    sim.snapshot.rank_adjustments.open_reserves.get("sin").map(|reserve| reserve.level)
 }
 
 /// Takes sin below `min_nodes`, after all clusters have reported `load`.
