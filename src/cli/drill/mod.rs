@@ -69,7 +69,7 @@ pub(super) struct DrillArgs {
     /// the busiest cluster
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
     peak: f64,
-    /// Fail if clients of any service get no healthy node
+    /// Fail if clients of any critical service get no healthy node
     #[arg(long)]
     fail_if_unanswered: bool,
     /// Fail if more than this percentage of all clients, counted by address, move to another cluster

@@ -19,7 +19,7 @@ impl PluginState {
     /// and one that is still starting is unknown.
     pub(super) fn from_status(status: &ServerStatus) -> PluginState {
         let worst = status.account.problems.iter().map(|problem| problem.severity).max();
-        if worst == Some(AlertSeverity::Critical) || !status.account.are_viewers_served() {
+        if status.account.is_critical() {
             PluginState::Critical
         } else if worst == Some(AlertSeverity::Warning) || status.describe_unreadiness().is_some() {
             PluginState::Warning

@@ -40,6 +40,8 @@ pub struct Service {
     pub failback: FailbackMode,
     /// The service's demand relative to other services, for load balancing; above 0, default 1.
     pub demand: f64,
+    /// If not, its alerts are at most warnings, and gates and shares across services skip it. Answers are the same.
+    pub is_critical: bool,
     /// The longest time from a node's failure to its removal that the operator accepts, even though it
     /// exceeds the TTL.
     pub detect_within: Option<Duration>,

@@ -169,6 +169,7 @@ mod tests {
             region: None,
             is_shared: false,
             is_drill: false,
+            is_noncritical: false,
         }
     }
 

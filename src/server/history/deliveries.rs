@@ -108,7 +108,7 @@ impl DeliveryTracker {
                 let new: Vec<&Alert> = matching
                     .filter(|alert| !self.accepted_list.contains(&(alert.identity.clone(), is_resolved)))
                     .collect();
-                let most_severe = new.iter().max_by_key(|alert| alert.identity.kind.severity())?;
+                let most_severe = new.iter().max_by_key(|alert| alert.severity())?;
                 let prefix = if is_resolved { "resolved: " } else { "" };
                 let more = format_and_more(new.len() - 1);
                 let summary = sanitize_line(&format!("{prefix}{}{more}", most_severe.summary));

@@ -11,3 +11,4 @@ mod alert_summary;
 mod behind_cdn;
 mod cdn_answers;
 mod incident_keys;
+mod pages;

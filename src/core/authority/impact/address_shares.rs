@@ -1,4 +1,4 @@
-//! Computes each cluster's share of address space across all services of a running server.
+//! Computes each cluster's share of address space across the critical services of a running server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +59,9 @@ pub(crate) struct AddressSpaceShares {
 impl AddressSpaceShares {
     pub(crate) fn new(snapshot: &Snapshot) -> AddressSpaceShares {
         let plan = &*snapshot.plan;
-        let groups = ClientGroup::collect_steering(&[snapshot]);
+        let mut groups = ClientGroup::collect_steering(&[snapshot]);
+        groups.retain(|group| plan.is_critical_route(&group.route));
+
         let mut weights = vec![0.0; plan.inventory.clusters.len()];
         let mut largest: BTreeMap<ClusterId, (f64, &ClientGroup)> = BTreeMap::new();
         for group in &groups {

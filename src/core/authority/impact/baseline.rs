@@ -3,7 +3,7 @@
 mod demand;
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -42,6 +42,10 @@ pub struct ImpactBaseline<'s> {
     group_indexes: HashMap<(ChoiceKey, bool), usize>,
     /// The number of services, with each family counted separately.
     service_count: usize,
+    /// The same for the critical services. Only they count toward an [`ImpactScore`].
+    critical_count: usize,
+    /// The clusters that cannot be over capacity: see [`ClusterLoadImpact::is_exempt`].
+    exempt_clusters: BTreeSet<ClusterId>,
     /// For each cluster, the query rate of its clients relative to the average client. 1 without counters
     /// from a server.
     query_rates: Vec<f64>,
@@ -60,6 +64,8 @@ pub struct ImpactBaseline<'s> {
 struct BaselineGroup<'s> {
     route: &'s ServiceRoute,
     names: Vec<String>,
+    /// How many of them are critical.
+    critical_count: usize,
     /// The total `demand` of these services. For a [comparable](ImpactBaseline::build_comparable) baseline, it is what they
     /// inherit from the old version.
     demand: f64,
@@ -133,6 +139,7 @@ impl<'s> ImpactBaseline<'s> {
             let index = *group_indexes.entry((plan.choice_key(route), route.sticky)).or_insert(groups.len());
             if index < groups.len() {
                 groups[index].names.push(service.owner.to_string());
+                groups[index].critical_count += usize::from(service.is_critical);
                 groups[index].demand += service.demand;
                 continue;
             }
@@ -161,6 +168,7 @@ impl<'s> ImpactBaseline<'s> {
                 route,
                 rtts: Arc::clone(rtts),
                 names,
+                critical_count: usize::from(service.is_critical),
                 demand,
                 list_rates: vec![1.0; weights.lists.len()],
                 relative_demand: 0.0,
@@ -171,8 +179,13 @@ impl<'s> ImpactBaseline<'s> {
             });
         }
 
+        let mut exempt_clusters = plan.find_noncritical_clusters();
+        exempt_clusters.extend(plan.inventory.ids().filter(|id| plan.inventory.cluster(*id).is_elastic));
+
         ImpactBaseline {
             before,
+            critical_count: groups.iter().map(|group| group.critical_count).sum(),
+            exempt_clusters,
             groups,
             group_indexes,
             service_count,
@@ -289,15 +302,15 @@ impl<'s> ImpactBaseline<'s> {
         let capacities = self.capacities_after(after, &changed);
         let share = |demand: f64| if total > 0.0 { demand / total } else { 0.0 };
         let mut clusters = Vec::new();
-        for (index, cluster) in plan.inventory.clusters.iter().enumerate() {
+        for (index, id) in plan.inventory.ids().enumerate() {
             clusters.push(ClusterLoadImpact {
-                cluster: cluster.key.to_string(),
+                cluster: plan.inventory.cluster(id).key.to_string(),
                 share_before: share(self.cluster_demand[index]),
                 share_after: share(settled[index]),
                 full_before: self.utilization(self.cluster_demand[index], self.capacities[index]),
                 full_at_once: self.utilization(immediate[index], capacities[index]),
                 full_after: self.utilization(settled[index], capacities[index]),
-                is_elastic: cluster.is_elastic,
+                is_exempt: self.exempt_clusters.contains(&id),
             });
         }
 
@@ -330,6 +343,10 @@ impl<'s> ImpactBaseline<'s> {
         for group in &self.groups {
             let flows = self.compute_flows(group, after, &changed);
             self.accumulate_flows(group, &flows, &mut score, &mut immediate);
+            if group.critical_count == 0 {
+                continue;
+            }
+
             for id in changed.iter().filter(|id| group.cluster_shares[usize::from(id.0)] > 0.0) {
                 let removed = removed
                     .entry((group.route.kind, *id))
@@ -347,10 +364,10 @@ impl<'s> ImpactBaseline<'s> {
 
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
         let capacities = self.capacities_after(after, &changed);
-        for (index, cluster) in self.before.plan.inventory.clusters.iter().enumerate() {
+        for (index, id) in self.before.plan.inventory.ids().enumerate() {
             let full_before = self.utilization(self.cluster_demand[index], self.capacities[index]);
             let full_after = self.utilization(immediate[index], capacities[index]);
-            if !cluster.is_elastic && causes_overload(full_before, full_after) {
+            if !self.exempt_clusters.contains(&id) && causes_overload(full_before, full_after) {
                 score.overload = score.overload.max(full_after.unwrap_or(0.0));
             }
         }
@@ -380,6 +397,13 @@ impl<'s> ImpactBaseline<'s> {
         self.before.plan.inventory.ids().filter(|id| pools(self.before, id) != pools(after, id)).collect()
     }
 
+    /// Omits the groups without a critical service.
+    fn sum_critical_demand(&self) -> f64 {
+        let noncritical = self.groups.iter().filter(|group| group.critical_count == 0);
+        let omitted: f64 = noncritical.map(|group| group.demand * group.relative_demand).sum();
+        self.cluster_demand.iter().sum::<f64>() - omitted
+    }
+
     /// Adds `flows` to `score`, and moves their demand in `immediate`, each cluster's demand right after the
     /// failure.
     fn accumulate_flows(
@@ -393,10 +417,10 @@ impl<'s> ImpactBaseline<'s> {
             return;
         }
 
-        let total = self.cluster_demand.iter().sum::<f64>();
-        let service_count = (self.service_count as f64).max(1.0);
+        let total = self.sum_critical_demand();
+        let service_count = (self.critical_count as f64).max(1.0);
         let ratio = |amount: f64, denominator: f64| amount / denominator.max(f64::MIN_POSITIVE);
-        let count = group.names.len() as f64;
+        let count = group.critical_count as f64;
         let mut lost = 0.0;
         let mut weighted = QueryImpact::default();
 
@@ -420,6 +444,9 @@ impl<'s> ImpactBaseline<'s> {
             }
         }
 
+        if group.critical_count == 0 {
+            return;
+        }
         score.unanswered = score.unanswered.max(lost);
         if self.basis != DemandBasis::Addresses {
             score.weighted.moved += weighted.moved;
@@ -550,6 +577,7 @@ impl<'s> ImpactBaseline<'s> {
 
         ServiceImpact {
             services: group.names.clone(),
+            is_critical: group.critical_count > 0,
             family: route.rtype_name(),
             policy: service.policy_key.to_string(),
             moved,

@@ -63,7 +63,7 @@ pub enum DisplacementReason {
 /// The clients of a set of services that always choose the same clusters.
 #[derive(Clone, Debug)]
 pub struct ClientGroup {
-    /// The route of the first service.
+    /// The route of the first service, which is critical if any is.
     pub route: ServiceRoute,
     /// The names of the first few services.
     pub services: Vec<String>,
@@ -105,9 +105,14 @@ impl ClientGroup {
     pub(crate) fn collect_static(plan: &Plan, role: RouteRole) -> Vec<ClientGroup> {
         let mut groups = Vec::new();
         let mut indexes = HashMap::new();
-        for route in
-            plan.routes.iter().filter(|route| route.role == role && plan.dynamic_config(route.zone).is_none())
-        {
+        let routes = plan
+            .routes
+            .iter()
+            .filter(|route| route.role == role && plan.dynamic_config(route.zone).is_none());
+        let mut routes: Vec<&ServiceRoute> = routes.collect();
+        routes.sort_by_key(|route| !plan.is_critical_route(route));
+
+        for route in routes {
             let index = *indexes.entry(plan.choice_key(route)).or_insert_with(|| {
                 groups.push(ClientGroup::from_route(route));
                 groups.len() - 1

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 pub use super::percentiles::WeightedPercentiles;
 
-/// The effect of a simulated failure. All shares are 0..=1.
+/// The effect of a simulated failure. All shares are 0..=1. Those across services omit the noncritical ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ImpactReport {
     /// The targets that fail, as the user specified them.
@@ -58,6 +58,9 @@ pub struct QueryImpact {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServiceImpact {
     pub services: Vec<String>,
+    /// Whether any of them is critical.
+    #[serde(skip)]
+    pub is_critical: bool,
     /// `A` or `AAAA`.
     pub family: &'static str,
     pub policy: String,
@@ -155,20 +158,20 @@ pub struct ClusterLoadImpact {
     pub full_at_once: Option<f64>,
     /// Utilization after rebalancing. Equals `full_at_once` if load balancing is disabled.
     pub full_after: Option<f64>,
-    /// Whether this is a CDN that takes any load.
+    /// Whether this is a CDN that takes any load, or a cluster of only noncritical services.
     #[serde(skip)]
-    pub is_elastic: bool,
+    pub is_exempt: bool,
 }
 
 impl ClusterLoadImpact {
     /// Returns whether this cluster ends up above its capacity, whatever the cause.
     pub fn exceeds_capacity(&self) -> bool {
-        !self.is_elastic && causes_overload(None, self.full_after)
+        !self.is_exempt && causes_overload(None, self.full_after)
     }
 
     /// Returns whether the failure raises this cluster's utilization to above its capacity.
     pub fn is_overloaded(&self) -> bool {
-        !self.is_elastic && causes_overload(self.full_before, self.full_after)
+        !self.is_exempt && causes_overload(self.full_before, self.full_after)
     }
 }
 
@@ -243,6 +246,10 @@ impl ImpactReport {
         self.services.is_empty()
     }
 
+    pub(super) fn critical_services(&self) -> impl Iterator<Item = &ServiceImpact> {
+        self.services.iter().filter(|service| service.is_critical)
+    }
+
     pub fn overloaded_clusters(&self) -> impl Iterator<Item = &ClusterLoadImpact> {
         self.clusters.iter().filter(|cluster| cluster.is_overloaded())
     }
@@ -252,7 +259,7 @@ impl ImpactReport {
     }
 
     pub fn score(&self) -> ImpactScore {
-        let degraded = self.services.iter().flat_map(|service| &service.thinned);
+        let degraded = self.critical_services().flat_map(|service| &service.thinned);
         ImpactScore {
             weighted: self.queries.or(self.by_size).unwrap_or_default(),
             unanswered: self.unanswered,

@@ -31,7 +31,7 @@ impl ImpactReport {
             0.0 => "no clients move to another cluster".into(),
             moved => {
                 let weighted = self.format_weighted(moved, |impact| impact.moved);
-                let largest = self.services.iter().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
+                let largest = self.critical_services().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
                 let largest = largest.and_then(|impact| {
                     ServiceShare::if_notable(&impact.services, impact.family, impact.moved.share, moved)
                 });
@@ -48,6 +48,9 @@ impl ImpactReport {
                 "; in the worst-affected service, {} of clients{weighted} get NO USABLE ANSWER",
                 format_percent(self.unanswered)
             );
+        }
+        if self.services.iter().any(|service| !service.is_critical) {
+            text.push_str("; noncritical services are affected, but not counted");
         }
         if let Some(overloaded) = self
             .overloaded_clusters()

@@ -7,8 +7,8 @@ use super::{Plan, ServiceRoute};
 use crate::dns::zone::tree::RouteId;
 
 impl Plan {
-    /// Omits each route that has the same kind of answer, TTL and [choice of cluster](Plan::choice_key) as an earlier
-    /// one. Includes all routes of dynamic zones.
+    /// Omits each route that has the same kind of answer, TTL, `critical` and [choice of cluster](Plan::choice_key) as an
+    /// earlier one. Includes all routes of dynamic zones.
     pub(crate) fn distinct_routes(&self) -> impl Iterator<Item = &ServiceRoute> {
         self.distinct_route_ids.iter().map(|id| self.route(*id))
     }
@@ -23,7 +23,12 @@ impl Plan {
         // The role of a dynamic zone's route changes with the addresses that clusters register.
         let routes = self.routes.iter().zip(0..).filter(|(route, _)| {
             self.dynamic_config(route.zone).is_some()
-                || seen.insert((self.choice_key(route), route.answer, route.ttl_secs))
+                || seen.insert((
+                    self.choice_key(route),
+                    route.answer,
+                    route.ttl_secs,
+                    self.is_critical_route(route),
+                ))
         });
         routes.map(|(_, index)| RouteId(index)).collect()
     }

@@ -1,11 +1,33 @@
 //! Sorts the routes into [`ServiceGroup`]s.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{NO_GROUP, RouteRole, RoutingMap, ServiceGroup, ServiceRoute};
+use super::{NO_GROUP, Plan, RouteRole, RoutingMap, ServiceGroup, ServiceRoute};
 use crate::steering::service::Service;
-use crate::topology::cluster::Inventory;
+use crate::topology::cluster::{ClusterId, Inventory};
+
+impl Plan {
+    pub(crate) fn is_critical_route(&self, route: &ServiceRoute) -> bool {
+        self.service(route.service).is_critical
+    }
+
+    pub(crate) fn is_critical_group(&self, group: &ServiceGroup) -> bool {
+        self.service(group.services[0]).is_critical
+    }
+
+    /// Returns the clusters that only services with `critical = false` use.
+    pub(crate) fn find_noncritical_clusters(&self) -> BTreeSet<ClusterId> {
+        let mut critical = BTreeSet::new();
+        let mut noncritical = BTreeSet::new();
+        for route in self.distinct_routes().filter(|route| route.is_serving()) {
+            let clusters = if self.is_critical_route(route) { &mut critical } else { &mut noncritical };
+            clusters.extend(self.map(route.map).candidates.iter().copied());
+            clusters.extend(route.all_down.fallback_cluster());
+        }
+        noncritical.difference(&critical).copied().collect()
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct GroupKey {
@@ -53,6 +75,7 @@ pub(super) fn build_service_groups(
         }
     }
     for (key, group) in &mut groups {
+        group.services.sort_by_key(|id| !services[id.0 as usize].is_critical);
         group.cname_group =
             key.cname.and_then(|(map, kind)| find_index(&keys, GroupKey { cname: None, map, kind }));
     }

@@ -55,6 +55,7 @@ impl Plan {
             sticky,
             failback,
             demand,
+            is_critical,
             detect_within,
             spread_answers,
             is_exposed,
@@ -82,6 +83,9 @@ impl Plan {
         });
         if let Some(backup) = backup {
             json["backup"] = backup.to_string().into();
+        }
+        if !is_critical {
+            json["critical"] = false.into();
         }
         json
     }

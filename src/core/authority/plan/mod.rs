@@ -153,6 +153,7 @@ pub struct ServiceGroup {
     pub kind: u16,
     /// The clusters that may answer.
     pub candidates: Vec<ClusterId>,
+    /// The [critical](Service::is_critical) ones come first.
     pub services: Vec<ServiceId>,
     /// The total demand of the services, in the unit of [`Service::demand`].
     pub demand: f64,

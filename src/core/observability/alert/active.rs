@@ -162,17 +162,18 @@ impl ActiveAlerts {
     }
 
     pub fn write_metrics(&self, exposition: &mut Exposition) {
-        let mut counts = BTreeMap::new();
+        let mut counts = BTreeMap::from(AlertKind::ALL.map(|kind| ((kind, kind.severity()), 0_u64)));
         for (alert, stage) in self.stages().values() {
-            *counts.entry(alert.identity.kind).or_insert(0u64) +=
+            *counts.entry((alert.identity.kind, alert.severity())).or_default() +=
                 u64::from(matches!(stage, AlertStage::Firing | AlertStage::Ending));
         }
+
         let help = "Alerts that have fired and are not yet resolved.";
         let mut firing = exposition.family("steerdns_alerts_firing", metrics::MetricKind::Gauge, help);
-        for kind in AlertKind::ALL {
-            let labels = [("alert", kind.name()), ("severity", kind.severity().name())];
-            firing.add_sample(&labels, counts.get(&kind).copied().unwrap_or(0));
+        for ((kind, severity), count) in counts {
+            firing.add_sample(&[("alert", kind.name()), ("severity", severity.name())], count);
         }
+
         let receivers = lock_ignore_poison(&self.receivers);
         let counts = |counters: &ReceiverCounters| counters.each_ref().map(Counter::count);
         let sets: Vec<_> =

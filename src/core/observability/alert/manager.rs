@@ -25,7 +25,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::condition::batch::{ConditionBatch, are_batches_equivalent};
-use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel};
+use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity};
 use super::notification::{
     AffectedCount, Alert, AlertEvent, AlertGroup, AlertScope, MAX_LISTED_ALERTS, Notification,
     format_summary, site_and_node,
@@ -192,7 +192,8 @@ impl AlertManager {
         let last_update = self.update_count;
 
         let mut no_longer_drills = BTreeSet::new();
-        for condition in active {
+        let mut now_critical = BTreeSet::new();
+        for mut condition in active {
             let Some(alert) = self.alerts.get_mut(&condition.identity) else {
                 let phase = AlertPhase::Pending { hold_start: now };
                 self.alerts
@@ -211,6 +212,11 @@ impl AlertManager {
                     if alert.condition.is_drill() && !condition.is_drill() {
                         no_longer_drills.insert(Arc::clone(group));
                     }
+                    if condition.severity() > alert.condition.severity() {
+                        now_critical.insert(Arc::clone(group));
+                    }
+                    // The receivers that were paged must get the resolution too.
+                    condition.is_noncritical &= alert.condition.is_noncritical;
                 }
             }
             alert.condition = AlertCondition { since: alert.condition.since, ..condition };
@@ -222,7 +228,10 @@ impl AlertManager {
             match &mut alert.phase {
                 AlertPhase::Pending { .. } => is_active,
                 AlertPhase::Reported { cleared_at, group, reported_at } => {
-                    if no_longer_drills.contains(group) {
+                    if now_critical.contains(group) {
+                        alert.condition.is_noncritical = false;
+                    }
+                    if no_longer_drills.contains(group) || now_critical.contains(group) {
                         // A reminder tells the receivers now that the problem is real.
                         *reported_at = now.saturating_sub(self.timing.repeat);
                     }
@@ -362,7 +371,7 @@ impl AlertManager {
         }
     }
 
-    /// Returns one notification for each group of alerts with the same kind and the same site or region.
+    /// Returns one notification for each group of alerts with the same kind, severity, and site or region.
     fn fire_due_alerts(&mut self, now: Duration) -> Vec<Notification> {
         let timing = self.timing;
         let due_time = |alert: &TrackedAlert| match alert.phase {
@@ -373,26 +382,30 @@ impl AlertManager {
             _ => None,
         };
 
-        let mut groups: BTreeMap<(AlertKind, Option<AlertScope>), DueAlerts> = BTreeMap::new();
+        let mut groups: BTreeMap<(AlertKind, AlertSeverity, Option<AlertScope>), DueAlerts> = BTreeMap::new();
         let regional_outages = self.find_regional_outages(&due_time);
         for (key, alert) in &self.alerts {
             let Some(due_time) = due_time(alert) else { continue };
             let scope = grouping_scope(&alert.condition, &regional_outages);
-            groups.entry((key.kind, scope)).or_default().push((due_time, key.clone()));
+            groups
+                .entry((key.kind, alert.condition.severity(), scope))
+                .or_default()
+                .push((due_time, key.clone()));
         }
 
         let is_wait_over = |kind: AlertKind, members: &[(Duration, AlertKey)]| {
             let first = members.iter().map(|(due_time, _)| *due_time).min();
             first.is_some_and(|first| first.saturating_add(timing.group_wait_for(kind)) <= now)
         };
-        let ready = groups.into_iter().filter(|((kind, _), members)| is_wait_over(*kind, members));
+        let ready = groups.into_iter().filter(|((kind, ..), members)| is_wait_over(*kind, members));
         let ready: Vec<_> = ready.collect();
 
         let mut fired = Vec::new();
-        for ((kind, scope), members) in ready {
+        for ((kind, severity, scope), members) in ready {
             let scope = scope.map(|scope| self.narrow_scope(scope, &members));
             let scope_suffix = scope.as_ref().map_or_else(String::new, |scope| format!("/{}", scope.key()));
-            let name = format!("{}{scope_suffix}/{}", kind.name(), now.as_millis()).into();
+            let severity_suffix = if severity < kind.severity() { "/noncritical" } else { "" };
+            let name = format!("{}{scope_suffix}{severity_suffix}/{}", kind.name(), now.as_millis()).into();
             let group = Arc::new(AlertGroup { name, scope });
             for (_, key) in &members {
                 let alert =
@@ -434,7 +447,7 @@ impl AlertManager {
             let is_active = matches!(alert.phase, AlertPhase::Reported { cleared_at: None, .. })
                 || due_time(alert).is_some();
             if let (true, Some(affected), Some(region)) =
-                (is_active && !key.is_full_node(), &alert.condition.place, alert.condition.region())
+                (is_active && alert.condition.is_counted(), &alert.condition.place, alert.condition.region())
             {
                 let clusters = &mut by_region
                     .entry((key.kind, Arc::clone(&region.key)))
@@ -538,7 +551,7 @@ impl AlertManager {
             let Some(affected) = &alert.condition.place else { continue };
             let kind = alert.condition.identity.kind;
             let is_node_alert = alert.condition.identity.label(AlertLabel::Node).is_some();
-            if alert.condition.identity.is_full_node() {
+            if !alert.condition.is_counted() {
                 continue;
             }
 
@@ -615,7 +628,7 @@ fn grouping_scope(
     let affected = condition.place.as_ref()?;
     let region = affected.region.as_ref().map(|region| (condition.identity.kind, Arc::clone(&region.key)));
     let region = region
-        .filter(|region| regional_outages.contains(region) && !condition.identity.is_full_node())
+        .filter(|region| regional_outages.contains(region) && condition.is_counted())
         .map(|(_, region_key)| AlertScope::Region(region_key));
     Some(region.unwrap_or_else(|| AlertScope::Cluster(Arc::clone(affected.site_key()))))
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::condition::{AlertCondition, AlertKey, AlertKind, AlertLabel, MAX_SUMMARY_CHARS, sanitize_line};
+use super::condition::{
+    AlertCondition, AlertKey, AlertKind, AlertLabel, AlertSeverity, MAX_SUMMARY_CHARS, sanitize_line,
+};
 use super::legacy;
 use super::text::outage::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
 use crate::base::text::{format_and_more, join_truncated};
@@ -52,6 +54,13 @@ pub struct Notification {
 }
 
 impl Notification {
+    pub fn severity(&self) -> AlertSeverity {
+        match self.facts {
+            Some(SummaryFacts { is_noncritical: true, .. }) => self.kind.noncritical_severity(),
+            _ => self.kind.severity(),
+        }
+    }
+
     pub fn is_server_local(&self) -> bool {
         self.alerts.iter().any(|alert| alert.identity.is_server_local())
     }
@@ -70,11 +79,14 @@ pub struct SummaryFacts {
     pub is_quote: bool,
     /// Whether alerts of this kind are still firing in the cluster or region.
     pub is_scope_affected: bool,
+    /// Whether all alerts are [noncritical](AlertCondition::is_noncritical).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_noncritical: bool,
 }
 
 impl SummaryFacts {
     pub const SINGLE_ALERT: SummaryFacts =
-        SummaryFacts { is_drill: false, is_quote: true, is_scope_affected: false };
+        SummaryFacts { is_drill: false, is_quote: true, is_scope_affected: false, is_noncritical: false };
 }
 
 /// Alerts that were first reported together. Receivers treat them as one incident until the last of them
@@ -125,9 +137,17 @@ pub struct Alert {
     /// Whether a drill is the only cause. Earlier releases omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_drill: bool,
+    /// See [`AlertCondition::is_noncritical`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_noncritical: bool,
 }
 
 impl Alert {
+    pub fn severity(&self) -> AlertSeverity {
+        let kind = self.identity.kind;
+        if self.is_noncritical { kind.noncritical_severity() } else { kind.severity() }
+    }
+
     pub(super) fn text(&self) -> AlertText<'_> {
         (&self.identity, &self.summary, self.facts.as_deref())
     }
@@ -141,6 +161,7 @@ impl Alert {
             region: condition.region().map(|region| Arc::clone(&region.key)),
             is_shared: false,
             is_drill: condition.is_drill(),
+            is_noncritical: condition.is_noncritical,
         }
     }
 }
@@ -182,6 +203,7 @@ pub(super) fn format_summary(
         // A truncated sentence would lose the facts of an outage.
         is_quote: conditions[0].facts.is_none() || prefix.len() + first.chars().count() <= MAX_SUMMARY_CHARS,
         is_scope_affected: counts.is_some_and(|counts| counts.affected > 0),
+        is_noncritical: conditions.iter().all(|condition| condition.is_noncritical),
     };
     let sentence = match (conditions, scope, counts) {
         ([_], _, None | Some(AffectedCount { affected: 0, .. })) => first.to_owned(),

@@ -44,6 +44,9 @@ pub struct ActiveProblem {
     pub stage: AlertStage,
     /// The summaries of the other conditions.
     pub more: Vec<String>,
+    /// See [`AlertCondition::is_noncritical`].
+    #[serde(rename = "noncritical", skip_serializing_if = "std::ops::Not::not")]
+    pub is_noncritical: bool,
 }
 
 impl ActiveProblem {
@@ -51,7 +54,7 @@ impl ActiveProblem {
         let Alert { identity: AlertKey { kind, labels }, summary, since, region, .. } = alert;
         ActiveProblem {
             alert: kind.name().into(),
-            severity: kind.severity(),
+            severity: alert.severity(),
             labels: labels.iter().map(|(label, value)| (label.name().into(), Arc::clone(value))).collect(),
             region: region.clone(),
             summary: summary.clone(),
@@ -59,6 +62,7 @@ impl ActiveProblem {
             since: format_rfc3339(*since),
             stage,
             more: Vec::new(),
+            is_noncritical: alert.is_noncritical,
         }
     }
 
@@ -72,7 +76,7 @@ impl ActiveProblem {
         OUTAGE_KINDS.iter().any(|kind| kind.name() == self.alert)
     }
 
-    /// Keeps the worse impact, the earlier start time and both summaries, and is firing if either is. `key` is the
+    /// Keeps the worse impact and severity, the earlier start time and both summaries, and is firing if either is. `key` is the
     /// [`problem_key`] of both.
     fn merge(&mut self, other: ActiveProblem, key: &AlertKey) {
         if self.label(AlertLabel::Cluster) != other.label(AlertLabel::Cluster)
@@ -81,6 +85,8 @@ impl ActiveProblem {
             self.labels.insert(AlertLabel::Cluster.name().into(), Arc::clone(site));
         }
         self.viewers = self.viewers.max(other.viewers);
+        self.severity = self.severity.max(other.severity);
+        self.is_noncritical &= other.is_noncritical;
         if other.since < self.since {
             self.since = other.since;
         }
@@ -193,6 +199,14 @@ impl ProblemSummary {
 
     pub fn are_viewers_served(&self) -> bool {
         self.problems.iter().all(|problem| problem.viewers.are_viewers_served())
+    }
+
+    /// Returns whether an alert is critical, or clients of a critical service may get no healthy node.
+    pub fn is_critical(&self) -> bool {
+        self.problems.iter().any(|problem| {
+            problem.severity == AlertSeverity::Critical
+                || !problem.is_noncritical && !problem.viewers.are_viewers_served()
+        })
     }
 
     /// Returns the number of problems, excluding informational ones.

@@ -94,6 +94,9 @@ pub struct ServiceMoves {
     /// Whether the names are backup names, whose changes move no traffic while the first choice works.
     #[serde(rename = "backup", skip_serializing_if = "std::ops::Not::not")]
     pub is_backup: bool,
+    /// Whether the services have `critical = false` both before and after the change.
+    #[serde(skip)]
+    pub is_noncritical: bool,
     /// Clients that move to another cluster.
     pub moved: ShareBreakdown,
     /// Clients that lose their answer.
@@ -179,6 +182,11 @@ pub enum ObjectChangeKind {
 }
 
 impl ServiceMoves {
+    /// Returns whether the moves count toward the report's shares, and so toward its gates.
+    fn is_counted(&self) -> bool {
+        !self.is_backup && !self.is_noncritical
+    }
+
     /// Formats the service names briefly: `play.live.example.com. and 2 other services`.
     pub fn format_names(&self) -> String {
         text::abbreviate_names(&self.services, "service")
@@ -202,12 +210,16 @@ impl ChangeReport {
         broken.extend(
             moves
                 .iter()
-                .filter(|group| group.unanswered.share > 0.0 && !group.is_backup)
+                .filter(|group| group.unanswered.share > 0.0 && group.is_counted())
                 .map(text::format_unanswered),
         );
         broken.extend(stale_serials);
         let mut change = ChangeReport {
-            unanswered: moves.iter().map(|group| group.unanswered.share).fold(0.0, f64::max),
+            unanswered: moves
+                .iter()
+                .filter(|group| !group.is_noncritical)
+                .map(|group| group.unanswered.share)
+                .fold(0.0, f64::max),
             gone,
             moves,
             records,
@@ -256,7 +268,7 @@ impl ChangeReport {
     }
 
     fn find_most_moved(&self, weight: fn(&ShareBreakdown) -> f64) -> Option<&ServiceMoves> {
-        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0 && !group.is_backup);
+        let moved = self.moves.iter().filter(|group| group.moved.share > 0.0 && group.is_counted());
         moved.max_by(|a, b| weight(&a.moved).total_cmp(&weight(&b.moved)))
     }
 

@@ -50,7 +50,16 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
         let spread = SpreadChange { before: before.spread_answers(old), after: after.spread_answers(new) };
         // A service that becomes a backup name does move its clients.
         let role = if old.is_steering() { old.role } else { new.role };
-        let key = MoveGroupKey { maps: [old.map, new.map], assignments, spread, continuation, role };
+        let is_noncritical =
+            !before.snapshot.plan.is_critical_route(old) && !after.snapshot.plan.is_critical_route(new);
+        let key = MoveGroupKey {
+            maps: [old.map, new.map],
+            assignments,
+            spread,
+            continuation,
+            role,
+            is_noncritical,
+        };
         let (_, services) = groups.entry(key).or_insert((new, BTreeMap::new()));
         services.entry(name.to_string()).or_default().push(new.rtype_name());
     }
@@ -63,6 +72,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             spread,
             continuation,
             role,
+            is_noncritical,
         } = key;
         let old = before.snapshot.plan.map(maps[0]);
         let new = after.snapshot.plan.map(maps[1]);
@@ -107,6 +117,7 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             compute_size_factors(&old.policy_map, &homes, &list_shares, &before.snapshot.plan.inventory);
         let route = &ServiceRoute { role, ..*route };
         let summary = ServiceMoves {
+            is_noncritical,
             shares_before: assigner.cluster_shares(old, &old_assignments),
             because: describe_rtt_change([(before, old), (after, new)]),
             spread_answers: (spread.before.max(spread.after) > 1).then_some(spread),
@@ -184,6 +195,7 @@ struct MoveGroupKey {
     assignments: [Rc<[ListAnswer]>; 2],
     spread: SpreadChange,
     continuation: Continuation,
+    is_noncritical: bool,
 }
 
 /// A representative route of a group, and the record types of each service by name.
@@ -508,6 +520,7 @@ fn summarize_flows(
         because: None,
         spread_answers: None,
         is_backup: route.role == RouteRole::Backup,
+        is_noncritical: false,
     }
 }
 

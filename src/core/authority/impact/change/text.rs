@@ -56,7 +56,7 @@ impl ChangeReport {
             parts.push(format!("{} {are} NO LONGER SERVED", abbreviate_names(&self.gone, "name")));
         }
 
-        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && !group.is_backup);
+        let lost = self.moves.iter().filter(|group| group.unanswered.share > 0.0 && group.is_counted());
         if let Some(group) = lost.clone().max_by(|a, b| a.unanswered.share.total_cmp(&b.unanswered.share)) {
             let share = format_percent(group.unanswered.share);
             let note = size_share(&group.unanswered).map_or_default(format_size_note);
@@ -87,6 +87,9 @@ impl ChangeReport {
         }
         if let Some(group) = self.moves.iter().find(|group| group.is_backup && group.moved.share > 0.0) {
             parts.push(format!("the answers of the backup name {} change", group.format_names()));
+        }
+        if self.moves.iter().any(|group| group.is_noncritical) {
+            parts.push("noncritical services are affected, but not counted".into());
         }
 
         let mut text = parts.join("; ");

@@ -25,10 +25,12 @@ pub(crate) fn are_batches_equivalent(old: &[ConditionBatch], new: &[ConditionBat
             is_inhibited,
             is_drill,
             is_check_load,
+            is_noncritical,
         } = old;
         (identity, summary, facts, place, is_inhibited, is_drill)
             == (&new.identity, &new.summary, &new.facts, &new.place, &new.is_inhibited, &new.is_drill)
             && *is_check_load == new.is_check_load
+            && *is_noncritical == new.is_noncritical
     };
     let is_same_batch = |(old, new): (&ConditionBatch, &ConditionBatch)| {
         Arc::ptr_eq(old, new) || old.len() == new.len() && old.iter().zip(new.iter()).all(is_same_condition)

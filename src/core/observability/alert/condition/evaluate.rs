@@ -10,7 +10,7 @@ use super::git_sync::short_commit_id;
 use super::isolation::isolation_condition;
 use super::limited::prolonged_limit_conditions;
 use super::names::{format_name_and_others, incomplete_ipv6_conditions, names_down_conditions};
-use super::node_health::{EvaluationKey, PoolEvaluation, PoolMember, retain_used_clusters};
+use super::node_health::{EvaluationKey, PoolEvaluation, PoolMember, apply_cluster_uses};
 use super::outage_extent::OutageExtents;
 use super::overloaded::{full_node_conditions, missing_load_conditions, overload_conditions};
 use super::overridden::all_overridden_conditions;
@@ -135,6 +135,7 @@ pub fn evaluate_health(
             conditions.push(AlertCondition {
                 place: Some(affected.clone()),
                 is_inhibited: is_inhibited_by_all_down(snapshot, pool),
+                is_noncritical: !pool.is_critical,
                 ..AlertCondition::outage(identity, facts.clone(), since)
             });
         }
@@ -147,6 +148,7 @@ pub fn evaluate_health(
                 since: to_unix_time(since),
                 place: Some(affected.clone()),
                 is_inhibited: outage.is_some(),
+                is_noncritical: !pool.is_critical,
                 ..node_condition(kind, pool, &member, &analyzer)
             })
         };
@@ -172,7 +174,7 @@ pub fn evaluate_health(
     conditions.extend(unprobeable_check_conditions(snapshot, now, unix_time));
     conditions.extend(blocked_canaries_condition(snapshot, now, unix_time));
 
-    retain_used_clusters(&mut conditions, snapshot);
+    apply_cluster_uses(&mut conditions, snapshot);
     Some(HealthConditions { broad: conditions, nodes })
 }
 
@@ -247,10 +249,15 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
     if reranking.shortage <= 0.0 || !reranking.cluster_balances.iter().any(|share| share.is_load_known) {
         return None;
     }
-    let clusters = snapshot.plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
-    let full =
-        clusters.filter(|(_, share)| share.role == BalanceRole::Overloaded).map(|(cluster, _)| &*cluster.key);
-    let full: Vec<&str> = full.collect();
+
+    let inventory = &snapshot.plan.inventory;
+    let clusters = inventory.ids().zip(&reranking.cluster_balances);
+    let full_ids: BTreeSet<ClusterId> =
+        clusters.filter(|(_, share)| share.role == BalanceRole::Overloaded).map(|(id, _)| id).collect();
+    let is_noncritical =
+        !full_ids.is_empty() && full_ids.is_subset(&snapshot.plan.find_noncritical_clusters());
+
+    let full: Vec<&str> = full_ids.iter().map(|id| &*inventory.cluster(*id).key).collect();
     // If other clusters have spare capacity, these clients cannot use them, because of `only` or a different
     // address family.
     let up = reranking.cluster_balances.iter().filter(|share| share.role != BalanceRole::Down).count();
@@ -272,7 +279,10 @@ fn capacity_shortage_condition(snapshot: &Snapshot, now: Duration) -> Option<Ale
         "insufficient capacity: reported load exceeds the total capacity of {full}; the shortfall is \
          at least {shortfall}"
     );
-    Some(AlertCondition::server_wide(AlertKind::CapacityShort, summary, now))
+    Some(AlertCondition {
+        is_noncritical,
+        ..AlertCondition::server_wide(AlertKind::CapacityShort, summary, now)
+    })
 }
 
 /// A cluster that has no usable addresses, or fewer nodes than it needs.
@@ -471,10 +481,13 @@ pub(super) fn candidate_keys<'s>(
 }
 
 /// Returns whether the pool is used by services that have no healthy node in any cluster, so that `AllDown`
-/// covers it.
+/// covers it. A warning never covers a page.
 fn is_inhibited_by_all_down(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
     let mut down = snapshot.plan.groups.iter().zip(&snapshot.all_down).filter(|(_, down)| **down);
-    down.any(|(group, _)| candidate_keys(snapshot, group).any(|key| key == pool.key()))
+    down.any(|(group, _)| {
+        (!pool.is_critical || snapshot.plan.is_critical_group(group))
+            && candidate_keys(snapshot, group).any(|key| key == pool.key())
+    })
 }
 
 fn all_down_condition(
@@ -522,7 +535,10 @@ fn all_down_condition(
     };
 
     let labels = vec![(AlertLabel::Service, service.into()), (AlertLabel::Family, family.label().into())];
-    AlertCondition::outage(AlertKey { kind: AlertKind::AllDown, labels }, facts, since)
+    AlertCondition {
+        is_noncritical: !snapshot.plan.is_critical_group(group),
+        ..AlertCondition::outage(AlertKey { kind: AlertKind::AllDown, labels }, facts, since)
+    }
 }
 
 /// Builds the condition for an address that is down or fails intermittently. The caller fills in the cluster

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::evaluate::describe_clusters;
-use super::node_health::retain_used_clusters;
+use super::node_health::apply_cluster_uses;
 use super::{AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line};
 use crate::authority::snapshot::{Snapshot, TargetState};
 use crate::base::text::format_coarse_time_span;
@@ -40,7 +40,7 @@ pub fn certificate_expiry_conditions(
             );
         }
     }
-    retain_used_clusters(&mut conditions, snapshot);
+    apply_cluster_uses(&mut conditions, snapshot);
     conditions
 }
 

@@ -102,7 +102,7 @@ macro_rules! alert_kinds {
                 self.into()
             }
 
-            /// Returns the fixed severity of alerts of this kind.
+            /// A [noncritical](AlertCondition::is_noncritical) alert may have a lower one.
             pub fn severity(self) -> AlertSeverity {
                 match self {
                     $(AlertKind::$kind => AlertSeverity::$severity,)*
@@ -247,6 +247,10 @@ alert_kinds! {
 }
 
 impl AlertKind {
+    pub(super) fn noncritical_severity(self) -> AlertSeverity {
+        self.severity().min(AlertSeverity::Warning)
+    }
+
     /// Returns the kinds that can be reported instead of this one: see [`AlertCondition::is_inhibited`].
     pub fn inhibitors(self) -> &'static [AlertKind] {
         match self {
@@ -420,6 +424,9 @@ pub struct AlertCondition {
     /// Whether a missing load is that of a health check, as opposed to pushed reports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_check_load: bool,
+    /// Whether no client of a critical service is affected, so that the alert is at most a warning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_noncritical: bool,
 }
 
 impl AlertCondition {
@@ -434,6 +441,7 @@ impl AlertCondition {
             is_inhibited: false,
             is_drill,
             is_check_load: false,
+            is_noncritical: false,
         }
     }
 
@@ -451,6 +459,16 @@ impl AlertCondition {
             is_drill,
             ..AlertCondition::new(identity, summary, since)
         }
+    }
+
+    pub fn severity(&self) -> AlertSeverity {
+        let kind = self.identity.kind;
+        if self.is_noncritical { kind.noncritical_severity() } else { kind.severity() }
+    }
+
+    /// Returns whether the alert counts toward the "N of M" of its cluster or region.
+    pub(super) fn is_counted(&self) -> bool {
+        !self.identity.is_full_node() && self.severity() == self.identity.kind.severity()
     }
 
     pub(super) fn is_drill(&self) -> bool {

@@ -27,12 +27,17 @@ pub(super) fn names_down_conditions(
         let down = by_zone.entry((group.route.zone, group.route.family)).or_default();
         down.dynamic.push(group);
         down.is_by_rule |= impact.is_caused_by_rule();
-        down.needs_alert |= !analyzer.is_covered_by_broader_alert(group, impact);
+        if !analyzer.is_covered_by_broader_alert(group, impact) {
+            down.needs_alert = true;
+            down.is_critical = true;
+        }
     }
     for (route, _) in analyzer.services_down_by_rule() {
         if !has_cluster_alert(&snapshot.plan.groups[usize::from(route.group)]) {
             let down = by_zone.entry((route.zone, route.family)).or_default();
-            down.services.insert(&snapshot.plan.service(route.service).owner);
+            let service = snapshot.plan.service(route.service);
+            down.services.insert((!service.is_critical, &service.owner));
+            down.is_critical |= service.is_critical;
             down.is_by_rule = true;
             down.needs_alert = true;
         }
@@ -45,6 +50,7 @@ pub(super) fn names_down_conditions(
         let allowed = if down.is_by_rule { " that the affected clients are allowed to use" } else { "" };
         AlertCondition {
             is_inhibited: !down.needs_alert,
+            is_noncritical: down.needs_alert && !down.is_critical,
             ..AlertCondition::new(
                 AlertKey { kind: AlertKind::NamesDown, labels },
                 sanitize_line(&format!(
@@ -62,16 +68,19 @@ pub(super) fn names_down_conditions(
 #[derive(Default)]
 struct DownNames<'s> {
     dynamic: Vec<&'s NameGroup>,
-    services: BTreeSet<&'s Name>,
+    /// Each with whether it is noncritical, so that a critical one is named.
+    services: BTreeSet<(bool, &'s Name)>,
     is_by_rule: bool,
     /// Whether any of the names is not covered by a broader alert.
     needs_alert: bool,
+    /// Whether any of those is critical, as all dynamic names are.
+    is_critical: bool,
 }
 
 impl DownNames<'_> {
     fn format_subject(&self) -> (String, &'static str) {
         let dynamic = self.dynamic.iter().copied();
-        let Some(first) = self.services.first() else { return format_names_subject(dynamic) };
+        let Some(&(_, first)) = self.services.first() else { return format_names_subject(dynamic) };
         let dynamic_count = first_name_and_remainder(dynamic).map_or(0, |(_, others)| others + 1);
         format_name_and_others(first, self.services.len() - 1 + dynamic_count)
     }

@@ -1,7 +1,7 @@
 //! Evaluates the nodes of a cluster under the check that services use: which are down, since when, and in
 //! which layer.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,16 +17,21 @@ use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{CheckId, Cluster, ClusterId, IpFamily, Node, OverrideKind};
 use crate::topology::member_set::MemberSet;
 
-/// Drops the alert conditions about clusters that no service uses, because they affect no end user.
-pub(super) fn retain_used_clusters(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
-    let mut used = HashSet::new();
+/// Drops the alert conditions about clusters that no service uses, because they affect no end user, and marks those
+/// about clusters that no critical service uses.
+pub(super) fn apply_cluster_uses(conditions: &mut Vec<AlertCondition>, snapshot: &Snapshot) {
+    let mut uses: HashMap<&Arc<str>, PoolUse> = HashMap::new();
     for ((id, ..), pool_use) in find_pool_uses(&snapshot.plan) {
-        if pool_use == PoolUse::Service {
-            used.insert(&snapshot.plan.inventory.cluster(id).key);
-        }
+        let highest = uses.entry(&snapshot.plan.inventory.cluster(id).key).or_insert(pool_use);
+        *highest = pool_use.max(*highest);
     }
-    conditions
-        .retain(|condition| condition.place.as_ref().is_none_or(|affected| used.contains(&affected.cluster)));
+
+    conditions.retain_mut(|condition| {
+        let Some(affected) = &condition.place else { return true };
+        let cluster_use = uses.get(&affected.cluster).copied();
+        condition.is_noncritical |= cluster_use == Some(PoolUse::NoncriticalService);
+        cluster_use >= Some(PoolUse::NoncriticalService)
+    });
 }
 
 /// A cluster's addresses of one family, with their verdicts under a check that services use.
@@ -39,6 +44,8 @@ pub(crate) struct PoolEvaluation<'s> {
     pub(crate) is_failback_pending: bool,
     /// Whether any service selects this cluster by this check. If not, its state affects no viewer.
     pub(crate) is_used: bool,
+    /// Whether one of those services is critical.
+    pub(super) is_critical: bool,
     /// The members from an inventory that have never been up.
     starting: MemberSet,
     /// For each node, how many slots it may serve.
@@ -82,7 +89,9 @@ pub(super) type EvaluationKey = (ClusterId, CheckId, IpFamily);
 pub(super) enum PoolUse {
     /// Only names from `expose`, which make no choice.
     ExposedName,
-    /// A service, by its policy or as its fallback.
+    /// Only services with `critical = false`.
+    NoncriticalService,
+    /// A critical service, by its policy or as its fallback.
     Service,
 }
 
@@ -91,7 +100,11 @@ pub(super) enum PoolUse {
 fn find_pool_uses(plan: &Plan) -> BTreeMap<EvaluationKey, PoolUse> {
     let mut uses = BTreeMap::new();
     for route in plan.distinct_routes().filter(|route| route.role != RouteRole::Backup) {
-        let pool_use = if route.is_serving() { PoolUse::Service } else { PoolUse::ExposedName };
+        let pool_use = match (route.is_serving(), plan.is_critical_route(route)) {
+            (true, true) => PoolUse::Service,
+            (true, false) => PoolUse::NoncriticalService,
+            (false, _) => PoolUse::ExposedName,
+        };
         for id in plan.map(route.map).candidates.iter().copied().chain(route.all_down.fallback_cluster()) {
             let cluster = plan.inventory.cluster(id);
             if cluster.may_have_family(route.family)
@@ -145,7 +158,7 @@ impl<'s> PoolEvaluation<'s> {
                     ((target_states.target.check, target_states.target.member), target_states)
                 })
                 .collect();
-            let is_used = uses.get(&(id, check, family)) == Some(&PoolUse::Service);
+            let pool_use = uses.get(&(id, check, family)).copied();
             evaluations.push(PoolEvaluation {
                 id,
                 cluster,
@@ -153,7 +166,8 @@ impl<'s> PoolEvaluation<'s> {
                 family,
                 status,
                 is_failback_pending: live.failback_pending.is_some(),
-                is_used,
+                is_used: pool_use >= Some(PoolUse::NoncriticalService),
+                is_critical: pool_use == Some(PoolUse::Service),
                 starting: live.starting,
                 slots: &live.slots,
                 plan,

@@ -62,7 +62,8 @@ pub(super) fn all_overridden_conditions(
     }
     let condition = |(key, (since, services)): (AlertKey, (Instant, BTreeSet<ServiceId>))| {
         let summary = format_summary(snapshot, &key, &services);
-        AlertCondition::new(key, summary, to_unix_time(since))
+        let is_noncritical = services.iter().all(|id| !snapshot.plan.service(*id).is_critical);
+        AlertCondition { is_noncritical, ..AlertCondition::new(key, summary, to_unix_time(since)) }
     };
     by_key.into_iter().map(condition).collect()
 }

@@ -254,17 +254,21 @@ impl<'s> ViewerImpactAnalyzer<'s> {
     }
 
     /// Returns the impact of a cluster being down in `families`. Viewers are rerouted, unless a service that uses the
-    /// cluster has no healthy node for some of them; then the worst such impact applies.
+    /// cluster has no healthy node for some of them; then the worst such impact applies. Noncritical services count only
+    /// if no other uses the cluster.
     pub(super) fn cluster_down_impact(&self, cluster_key: &str, families: &[IpFamily]) -> ViewerImpact {
         let plan = &self.snapshot.plan;
         let inventory = &plan.inventory;
-        let groups = self.snapshot.plan.groups.iter().zip(self.group_impacts());
-        let unserved = groups.filter(|(group, impact)| {
+        let id = inventory.find_id(cluster_key);
+        let groups = plan.groups.iter().zip(self.group_impacts());
+        let users = groups.filter(|(group, _)| id.is_some_and(|id| group.candidates.contains(&id)));
+        let has_critical_user = users.clone().any(|(group, _)| plan.is_critical_group(group));
+
+        let unserved = users.filter(|(group, impact)| {
             !impact.are_viewers_served()
                 && families.contains(&plan.pool_kinds[usize::from(group.kind)].family)
-                && group.candidates.iter().any(|id| *inventory.cluster(*id).key == *cluster_key)
+                && (!has_critical_user || plan.is_critical_group(group))
         });
-        let id = inventory.find_id(cluster_key);
         let names = self.names_down().filter(|(group, _)| {
             families.contains(&group.route.family)
                 && id.is_some_and(|id| self.has_nodes_in_cluster(group, id))

@@ -26,7 +26,7 @@ impl AlertFilter {
         let mut wanted = self.kinds.iter().filter(|listed| listed.severity() >= self.min_severity);
         let is_listed = wanted.any(|listed| *listed == kind || listed.inhibitors().contains(&kind));
 
-        kind.severity() >= self.min_severity
+        alert.severity() >= self.min_severity
             && (self.kinds.is_empty() || is_listed)
             && (self.regions.is_empty() || is_in_region)
     }
@@ -52,6 +52,7 @@ mod tests {
             region: region.map(Arc::from),
             is_shared: false,
             is_drill: false,
+            is_noncritical: false,
         };
         let alerts = [
             alert(AlertKind::NodeDown, Some("sin"), Some("asia")),

@@ -38,7 +38,7 @@ impl AlertReceiver {
     pub fn accepts_notification(&self, notification: &Notification) -> bool {
         let is_resolved = notification.event == AlertEvent::Resolved;
         let is_partial = is_resolved && notification.firing > 0;
-        // All alerts of a notification have the same kind and region.
+        // All alerts of a notification have the same kind, severity and region.
         notification.alerts.iter().any(|alert| self.filter.matches(alert))
             && (self.send_resolved || !is_resolved)
             && match &self.delivery {

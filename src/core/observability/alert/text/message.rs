@@ -80,7 +80,7 @@ pub fn placeholder_value(
         "event" => text(event_name(notification)),
         // An incident resolves with the last of its alerts.
         "action" => text(if notification.firing == 0 { "resolve" } else { "trigger" }),
-        "severity" => text(notification.kind.severity().name()),
+        "severity" => text(notification.severity().name()),
         "alert" => text(notification.kind.name()),
         "key" => {
             let local_key = || format!("{key_prefix}/{}", notification.group.name);
@@ -110,7 +110,7 @@ pub fn placeholder_value(
 fn severity_label(notification: &Notification) -> String {
     match notification.event == AlertEvent::Resolved || notification.is_drill() {
         true => String::new(),
-        false => format!("{}: ", notification.kind.severity().name()),
+        false => format!("{}: ", notification.severity().name()),
     }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn alert_to_json(alert: &Alert) -> Value {
         alert.identity.labels.iter().map(|(label, value)| (label.name().to_owned(), json!(&**value)));
     json!({
         "alert": alert.identity.kind.name(),
-        "severity": alert.identity.kind.severity().name(),
+        "severity": alert.severity().name(),
         "labels": labels.collect::<serde_json::Map<_, _>>(),
         "region": alert.region.as_deref(),
         "summary": alert.summary,
@@ -277,7 +277,7 @@ pub fn to_alertmanager_json(
     label("alertname", kind.name());
     label("job", "steerdns");
     label("server", if alert.is_shared { FLEET_SERVER_LABEL } else { server });
-    label("severity", kind.severity().name());
+    label("severity", alert.severity().name());
     if let Some(region) = &alert.region {
         label("region", region);
     }
@@ -346,6 +346,7 @@ mod tests {
             region: Some("asia".into()),
             is_shared: false,
             is_drill: false,
+            is_noncritical: false,
         };
         Notification {
             event: if firing == 0 { AlertEvent::Resolved } else { AlertEvent::Fired },

@@ -1,0 +1,110 @@
+//! Tests who is paged for an outage, and what the title says.
+
+use std::time::Duration;
+
+use steerdns_core::observability::alert::condition::evaluate::health_conditions;
+use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
+use steerdns_core::observability::alert::delivery::filter::AlertFilter;
+use steerdns_core::observability::alert::manager::AlertManager;
+use steerdns_core::observability::alert::notification::{AlertEvent, Notification};
+use steerdns_core::observability::alert::summary::ProblemSummary;
+
+use super::alert_conditions::{NOW, config_files};
+use crate::support::sim_server::{MemoryFiles, SimServer, mark_down, mark_up};
+
+const CLUSTERS: &str = "
+check.edge = { kind = 'tcp', port = 80, hold_down = '0s' }
+cluster.sin = { place = 'Singapore', check = 'edge', node.a = ['192.0.2.11'] }
+cluster.fra = { place = 'Frankfurt', check = 'edge', node.a = ['192.0.2.21'] }
+cluster.stg = { place = 'Frankfurt', check = 'edge', node.a = ['192.0.2.31'] }
+";
+const PLAY: &str = "service.play.clusters = ['sin', 'fra']\n";
+
+struct PagedServer {
+    sim: SimServer,
+    manager: AlertManager,
+}
+
+impl PagedServer {
+    fn start(files: &MemoryFiles) -> PagedServer {
+        let mut sim = SimServer::start(files).unwrap();
+        sim.bring_all_up();
+        PagedServer { sim, manager: AlertManager::default() }
+    }
+
+    fn fail(&mut self, clusters: &[&str]) {
+        clusters.iter().for_each(|cluster| mark_down(&mut self.sim, cluster));
+    }
+
+    /// Returns the notifications of the next two minutes: those that a pager gets, and the others.
+    fn collect_notifications(&mut self) -> (Vec<Notification>, Vec<Notification>) {
+        let mut all = Vec::new();
+        for _ in 0..24 {
+            self.sim.advance(Duration::from_secs(5));
+            let now = NOW + self.sim.uptime();
+            let conditions = health_conditions(&self.sim.snapshot, self.sim.now, now).unwrap();
+            self.manager.update_conditions(conditions, now);
+            all.extend(self.manager.tick(now));
+        }
+
+        let pager = AlertFilter { min_severity: AlertSeverity::Critical, ..AlertFilter::default() };
+        all.retain(|notification| notification.kind != AlertKind::VantageInDoubt);
+        all.into_iter().partition(|notification| notification.alerts.iter().any(|alert| pager.matches(alert)))
+    }
+
+    fn is_critical(&self) -> bool {
+        let conditions = health_conditions(&self.sim.snapshot, self.sim.now, NOW).unwrap();
+        ProblemSummary::new(&self.sim.snapshot, &conditions, &Default::default()).is_critical()
+    }
+}
+
+fn files_with(services: &str) -> MemoryFiles {
+    let mut files = config_files(CLUSTERS);
+    files.insert("zones/live.example.com.toml", services);
+    files
+}
+
+fn files_with_staging(clusters: &[&str], is_critical: bool) -> MemoryFiles {
+    files_with(&format!("service.canary = {{ clusters = {clusters:?}, critical = {is_critical} }}\n{PLAY}"))
+}
+
+#[test]
+fn noncritical_service_neither_causes_nor_hides_a_page() {
+    let failures: [&[&str]; 5] =
+        [&["stg"], &["sin"], &["sin", "stg"], &["sin", "fra"], &["stg", "sin", "fra"]];
+    let stagings: [&[&str]; 4] = [&["stg"], &["sin"], &["sin", "stg"], &["sin", "fra"]];
+    for failed in failures {
+        let observe = |files: &MemoryFiles| {
+            let mut server = PagedServer::start(files);
+            server.fail(failed);
+            let (pages, _) = server.collect_notifications();
+            let keys = pages.iter().flat_map(|page| &page.alerts).map(|alert| alert.identity.clone());
+            (keys.collect::<Vec<_>>(), server.is_critical())
+        };
+
+        let expected = observe(&files_with(PLAY));
+        assert_eq!(expected.0.is_empty(), *failed == ["stg"]);
+        for staging in stagings {
+            assert_eq!(observe(&files_with_staging(staging, false)), expected, "{failed:?} of {staging:?}");
+        }
+    }
+}
+
+#[test]
+fn outage_pages_once_its_service_is_critical_and_the_pager_gets_its_end() {
+    let mut server = PagedServer::start(&files_with_staging(&["stg"], false));
+    server.fail(&["stg"]);
+    let (pages, others) = server.collect_notifications();
+    assert_eq!((pages.len(), others.len()), (0, 1));
+    assert_eq!((others[0].kind, others[0].severity()), (AlertKind::AllDown, AlertSeverity::Warning));
+
+    server.sim.reload(&files_with_staging(&["stg"], true)).unwrap();
+    let (pages, _) = server.collect_notifications();
+    assert_eq!((pages.len(), pages[0].severity()), (1, AlertSeverity::Critical));
+
+    server.sim.reload(&files_with_staging(&["stg"], false)).unwrap();
+    assert_eq!(server.collect_notifications().0, []);
+    mark_up(&mut server.sim, "stg");
+    let (pages, _) = server.collect_notifications();
+    assert_eq!((pages.len(), pages[0].event), (1, AlertEvent::Resolved));
+}
