@@ -177,11 +177,28 @@ fn failures_across_a_region_are_grouped_in_one_notification() {
     sim.run_for(100, &[]);
     assert_eq!(
         sim.summaries(),
-        [(40, "north: 2 of 3 clusters down"), (160, "resolved: north: 2 clusters recovered")]
+        [(40, "north: clusters a, b are down"), (160, "resolved: north: 2 clusters recovered")]
     );
     let mut sim = AlertSimulation::new();
     sim.run_for(100, &[node_down("a", 1), node_down("b", 1), node_down("b", 2), node_down("c", 4)]);
     assert_eq!(sim.summaries(), [(40, "north: 4 of 12 nodes down")]);
+}
+
+#[test]
+fn title_for_a_large_region_stays_short_and_counts_earlier_outages() {
+    let region = Some(AffectedRegion { key: "north".into(), clusters: 8, nodes: 32 });
+    let conditions = ["a", "b", "c", "d", "e", "f", "g"].map(|key| AlertCondition {
+        place: Some(AffectedCluster { region: region.clone(), ..cluster_location(key) }),
+        ..cluster_down(key)
+    });
+    let mut sim = AlertSimulation::new();
+    sim.run_for(100, &conditions[..5]);
+    sim.run_for(100, &conditions);
+    let expected = [
+        (40, "north: clusters a, b, c and 2 more are down"),
+        (140, "north: clusters f, g are down; in total, 7 of 8 clusters down"),
+    ];
+    assert_eq!(sim.summaries(), expected);
 }
 
 #[test]
@@ -274,7 +291,7 @@ fn group_summary_uses_the_wording_of_the_alert_kind() {
     sim.run_for(100, &[short("a"), short("b")]);
     sim.run_for(100, &[]);
     let expected =
-        [(40, "north: 2 of 3 clusters below min_nodes"), (160, "resolved: north: 2 clusters recovered")];
+        [(40, "north: clusters a, b are below min_nodes"), (160, "resolved: north: 2 clusters recovered")];
     assert_eq!(sim.summaries(), expected);
 }
 

@@ -108,3 +108,28 @@ fn outage_pages_once_its_service_is_critical_and_the_pager_gets_its_end() {
     let (pages, _) = server.collect_notifications();
     assert_eq!((pages.len(), pages[0].event), (1, AlertEvent::Resolved));
 }
+
+#[test]
+fn title_of_a_total_outage_names_production_first() {
+    let many: String = (0..200).map(|number| format!("service.a{number}.clusters = ['stg']\n")).collect();
+    for (files, expected) in [
+        (
+            files_with_staging(&["stg"], true),
+            "services play.live.example.com, canary.live.example.com are down",
+        ),
+        (files_with_staging(&["stg"], false), "service play.live.example.com is down"),
+        (
+            files_with_staging(&["sin", "fra"], false),
+            "services play.live.example.com, canary.live.example.com are down",
+        ),
+        (files_with(&format!("{many}{PLAY}")), " and 198 more are down"),
+    ] {
+        let mut server = PagedServer::start(&files);
+        server.fail(&["stg", "sin", "fra"]);
+
+        let (pages, _) = server.collect_notifications();
+        let [Notification { summary, .. }] = &pages[..] else { panic!("{pages:#?}") };
+        assert!(summary.contains(expected), "{summary}");
+        assert_eq!(summary.split([' ', ',']).nth(1), Some("play.live.example.com"), "{summary}");
+    }
+}

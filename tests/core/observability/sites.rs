@@ -104,12 +104,12 @@ fn one_notification_names_exactly_what_failed() {
         ("fra-edge/fra-1 fra-ingest/fra-1", "fra", "fra: 1 of 4 nodes down"),
         ("fra-ingest/fra-1", "fra-ingest", "node fra-1 (203.0.113.11) in cluster fra-ingest is down"),
         ("fra-ingest/fra-1 fra-ingest/fra-2", "fra-ingest", "fra-ingest: 2 of 3 nodes down"),
-        ("sin-edge sin-ingest jkt-edge jkt-ingest", "asia", "asia: 2 of 2 clusters down (4 alerts)"),
         (
-            "sin-edge sin-ingest jkt-ingest",
+            "sin-edge sin-ingest jkt-edge jkt-ingest",
             "asia",
-            "asia: 2 of 2 clusters down or partially down (jkt-ingest, sin)",
+            "asia: clusters jkt, sin are down for IPv4 (connect: refused); traffic has failed over to fra",
         ),
+        ("sin-edge sin-ingest jkt-ingest", "asia", "asia: clusters jkt-ingest, sin are down for IPv4"),
     ] {
         let mut sim = start_sim();
         fail_all(&mut sim, selectors);

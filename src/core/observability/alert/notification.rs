@@ -11,13 +11,12 @@ use super::condition::{
 };
 use super::legacy;
 use super::text::outage::{AlertText, DRILL_PREFIX, OutageFacts, deserialize_known_facts, merge_alerts};
-use crate::base::text::{format_and_more, join_truncated};
+use super::text::title::TitleSubject;
+use crate::base::text::format_and_more;
 
 /// The maximum number of alerts that a notification lists. Nobody reads more, and some receivers accept no
 /// more.
 pub const MAX_LISTED_ALERTS: usize = 50;
-/// The maximum number of outages that the summary for a region names.
-const MAX_NAMED_OUTAGES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -177,6 +176,12 @@ pub(super) struct AffectedCount {
 }
 
 impl AffectedCount {
+    /// Returns a text such as "2 of 8 nodes down".
+    fn describe(self, kind: AlertKind) -> String {
+        let [plural_noun, ..] = kind.count_phrases();
+        format!("{} of {} {plural_noun} {}", self.affected, self.total, self.describe_state(kind))
+    }
+
     /// Returns a text such as "down", to follow the figures.
     fn describe_state(self, kind: AlertKind) -> &'static str {
         let [_, firing_state, _] = kind.count_phrases();
@@ -205,74 +210,91 @@ pub(super) fn format_summary(
         is_scope_affected: counts.is_some_and(|counts| counts.affected > 0),
         is_noncritical: conditions.iter().all(|condition| condition.is_noncritical),
     };
+
+    let drill = if facts.is_drill { DRILL_PREFIX } else { "" };
     let sentence = match (conditions, scope, counts) {
         ([_], _, None | Some(AffectedCount { affected: 0, .. })) => first.to_owned(),
         ([_], _, Some(AffectedCount { affected: 1, .. })) if event != AlertEvent::Resolved => {
             first.to_owned()
         }
         ([_], Some(scope), Some(counts)) if event != AlertEvent::Resolved => {
-            let [plural_noun, ..] = kind.count_phrases();
-            let AffectedCount { affected, total, .. } = counts;
-            let firing_state = counts.describe_state(kind);
-            format!("{first}; {scope}: {affected} of {total} {plural_noun} {firing_state}")
+            format!("{first}; {scope}: {}", counts.describe(kind))
         }
         (_, Some(scope), Some(counts)) => {
             facts.is_quote = false;
-            let drill = if facts.is_drill { DRILL_PREFIX } else { "" };
-            format!("{drill}{}", format_count_summary(event, kind, scope, conditions, counts, is_recovery))
+            format!("{drill}{scope}: {}", format_count_summary(event, conditions, counts, is_recovery))
         }
-        _ => format!("{first}{}", format_and_more(sentences.len().saturating_sub(1))),
+        _ => match name_several_outages(event, conditions, is_recovery) {
+            Some(title) if sentences.len() > 1 => {
+                facts.is_quote = false;
+                format!("{drill}{title}")
+            }
+            _ => format!("{first}{}", format_and_more(sentences.len().saturating_sub(1))),
+        },
     };
     (sanitize_line(&format!("{prefix}{sentence}")), facts)
 }
 
-/// Formats a summary such as "sin: 2 of 8 nodes down" or, for resolved alerts, how many recovered.
+/// Returns `None` unless the alerts are about outages of different services or clusters.
+fn name_several_outages(
+    event: AlertEvent,
+    conditions: &[&AlertCondition],
+    is_recovery: bool,
+) -> Option<String> {
+    let all_facts = conditions.iter().filter_map(|condition| condition.facts.as_ref());
+    let subjects: BTreeSet<&String> = all_facts.map(|facts| &facts.subject).collect();
+    if subjects.len() < 2 {
+        return None;
+    }
+
+    let subject = TitleSubject::from_conditions(conditions)?;
+    let [_, firing_state, _] = conditions[0].identity.kind.count_phrases();
+    Some(match event {
+        AlertEvent::Resolved if is_recovery => subject.describe_state("back up"),
+        AlertEvent::Resolved => subject.describe_state("no longer alerting"),
+        AlertEvent::Fired | AlertEvent::Repeated => subject.describe_problem(firing_state, conditions),
+    })
+}
+
+/// Formats a summary such as "2 of 8 nodes down" or "clusters a, b are down" or, for resolved alerts, how many recovered.
 fn format_count_summary(
     event: AlertEvent,
-    kind: AlertKind,
-    scope: &str,
     conditions: &[&AlertCondition],
     counts: AffectedCount,
     is_recovery: bool,
 ) -> String {
+    let kind = conditions[0].identity.kind;
     let subjects: BTreeSet<_> = conditions.iter().filter_map(|condition| site_and_node(condition)).collect();
-    let [plural_noun, _, resolved_state] = kind.count_phrases();
-    let firing_state = counts.describe_state(kind);
-    let AffectedCount { affected, total, is_partial } = counts;
+    let [plural_noun, firing_state, resolved_state] = kind.count_phrases();
+    let AffectedCount { affected, total, .. } = counts;
     if event == AlertEvent::Resolved {
         let resolved_state = if is_recovery { resolved_state } else { "no longer alerting" };
         let count = subjects.len();
         let noun = if subjects.len() == 1 { &plural_noun[..plural_noun.len() - 1] } else { plural_noun };
         return match affected {
-            0 => format!("{scope}: {count} {noun} {resolved_state}"),
+            0 => format!("{count} {noun} {resolved_state}"),
             _ => format!(
-                "{scope}: {count} {noun} {resolved_state}, {affected} of {total} still {firing_state}"
+                "{count} {noun} {resolved_state}, {affected} of {total} still {}",
+                counts.describe_state(kind)
             ),
         };
     }
 
-    let details = if is_partial {
-        let outages: BTreeSet<String> =
-            conditions.iter().filter_map(|condition| name_outage(condition)).collect();
-        format!(" ({})", join_truncated(outages, MAX_NAMED_OUTAGES))
-    } else if conditions.len() > subjects.len() {
+    match TitleSubject::from_conditions(conditions) {
+        Some(clusters) if affected > subjects.len() => {
+            format!(
+                "{}; in total, {}",
+                clusters.describe_problem(firing_state, conditions),
+                counts.describe(kind)
+            )
+        }
+        Some(clusters) => clusters.describe_problem(firing_state, conditions),
         // A node may be down at several addresses, under several checks and in several roles.
-        format!(" ({} alerts)", conditions.len())
-    } else {
-        String::new()
-    };
-    format!("{scope}: {affected} of {total} {plural_noun} {firing_state}{details}")
-}
-
-/// Returns a text such as "sin", "sin-ingest" or "sin for service ingest.example.com".
-fn name_outage(condition: &AlertCondition) -> Option<String> {
-    let affected = condition.place.as_ref()?;
-    let facts = condition.facts.as_ref()?;
-    Some(match &facts.services {
-        Some(services) => format!("{} for {services}", affected.cluster),
-        None if facts.is_site_down() => affected.site_key().to_string(),
-        None => affected.cluster.to_string(),
-    })
+        None if conditions.len() > subjects.len() => {
+            format!("{} ({} alerts)", counts.describe(kind), conditions.len())
+        }
+        None => counts.describe(kind),
+    }
 }
 
 pub(super) fn site_and_node(condition: &AlertCondition) -> Option<(&Arc<str>, Option<&Arc<str>>)> {

@@ -22,13 +22,14 @@ use super::{
 };
 use crate::authority::plan::ServiceGroup;
 use crate::authority::snapshot::{Snapshot, TargetState};
-use crate::base::text::{format_and_more, format_and_others, format_link_speed};
+use crate::base::text::{format_and_more, format_link_speed};
 use crate::base::time::format_date;
 use crate::health::probe_lag::LAG_ALERT_THRESHOLD;
 use crate::health::target::ProbeSpec;
 use crate::health::verdict::DRILL_LAYER;
 use crate::observability::alert::text::outage::{
-    DRILL_PREFIX, OutageEffect, OutageFacts, OutageReload, OutageState,
+    DRILL_PREFIX, DownServices, MAX_TITLE_NAMES, OutageEffect, OutageFacts, OutageReload, OutageState,
+    format_subject,
 };
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
@@ -356,6 +357,7 @@ fn detect_cluster_outage(
         subject: format!("cluster {}", pool.cluster.key),
         is_plural: false,
         services: None,
+        down_services: None,
         site: None,
         state,
         node_count: pool.node_count(),
@@ -500,19 +502,18 @@ fn all_down_condition(
 ) -> AlertCondition {
     let family = snapshot.plan.pool_kinds[usize::from(group.kind)].family;
     let service = snapshot.plan.service(group.services[0]).owner.to_string();
-    let name = service.trim_end_matches('.');
-    let subject = match group.services.len() - 1 {
-        0 => format!("service {name}"),
-        others => format_and_others(name, others, "service"),
-    };
+    let owners = group.services.iter().take(MAX_TITLE_NAMES).map(|id| &snapshot.plan.service(*id).owner);
+    let names: Vec<String> = owners.map(|owner| owner.to_string().trim_end_matches('.').to_owned()).collect();
+    let count = group.services.len();
 
     let keys: BTreeSet<_> = candidate_keys(snapshot, group).collect();
     let (cause, has_other_causes) = most_common_cause(pools.iter().filter(|pool| keys.contains(&pool.key())));
     let is_drilled = |id: &ClusterId| has_drilled_address(&snapshot.pools[*id].targets, family);
     let facts = OutageFacts {
-        subject,
-        is_plural: group.services.len() > 1,
+        subject: format_subject("service", &names, count),
+        is_plural: count > 1,
         services: None,
+        down_services: Some(DownServices { names, count, cluster_count: group.candidates.len() }),
         site: None,
         state: OutageState::NoHealthyCluster,
         node_count: 0,

@@ -129,7 +129,7 @@ macro_rules! alert_kinds {
 
 alert_kinds! {
     /// A service has no healthy node in any cluster, in one address family.
-    AllDown: Critical, Fleet;
+    AllDown: Critical, Fleet, ["services", "down", "recovered"];
     /// Names have no healthy address of a family in any cluster that some of their viewers may use.
     NamesDown: Critical, Fleet;
     /// This server appears to be isolated by a local network failure, so verdicts are frozen; or it cannot

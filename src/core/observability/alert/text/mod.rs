@@ -4,3 +4,4 @@ pub mod message;
 pub mod outage;
 pub mod runbook;
 pub mod template;
+pub(super) mod title;

@@ -18,6 +18,8 @@ pub(crate) const OUTAGE_KINDS: [AlertKind; 3] =
 pub(crate) const DRILL_PREFIX: &str = "this is a drill: ";
 const SHARED_CAUSE_HINT: &str = "the nodes respond but fail alike, so check the last configuration change, or a shared monitor stream, certificate or backend";
 const MAX_NAMED_DESTINATIONS: usize = 5;
+/// How many services or clusters a title names. A phone call or a text message has only the title.
+pub(crate) const MAX_TITLE_NAMES: usize = 3;
 
 /// What an alert about a failed cluster or service says. Its labels have the address family and the health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +30,9 @@ pub struct OutageFacts {
     /// Such as "service ingest.example.com". Set if the cluster still works for other services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<String>,
+    /// Set if the subject is services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub down_services: Option<DownServices>,
     /// Set if the cluster is down, and services use several parts of its site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<OutageSite>,
@@ -59,6 +64,15 @@ pub enum OutageState {
     OnlyDrainedNodes,
     OnlyForcedDownNodes,
     TooFewNodes { available: usize, required: usize, unavailable: Vec<Arc<str>> },
+}
+
+/// Services that have the same clusters, all of which are down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownServices {
+    /// The first [`MAX_TITLE_NAMES`].
+    pub names: Vec<String>,
+    pub count: usize,
+    pub cluster_count: usize,
 }
 
 /// The [site](crate::topology::cluster::Cluster::part_of) of a part that is down.
@@ -193,12 +207,49 @@ impl OutageFacts {
     }
 }
 
+/// Returns a subject such as "service a", "services a, b" or "services a, b, c and 5 more". `count` includes those that
+/// `names` omits, and `noun` is singular.
+pub(crate) fn format_subject(noun: &str, names: &[String], count: usize) -> String {
+    let named = &names[..names.len().min(MAX_TITLE_NAMES)];
+    let plural = if count > 1 { "s" } else { "" };
+    match count.saturating_sub(named.len()) {
+        0 => format!("{noun}{plural} {}", named.join(", ")),
+        more => format!("{noun}{plural} {} and {more} more", named.join(", ")),
+    }
+}
+
+/// Returns the cause, the reload and the effect of several outages, each only if it is the same for all. The text
+/// continues a sentence.
+pub(crate) fn describe_shared_facts(alerts: &[AlertText<'_>]) -> String {
+    let all: Option<Vec<&OutageFacts>> = alerts.iter().map(|(_, _, facts)| *facts).collect();
+    let all = all.unwrap_or_default();
+    let Some(first) = all.first().copied() else { return String::new() };
+
+    let mut text = String::new();
+    if let Some(cause) = &first.cause
+        && all.iter().all(|facts| facts.cause == first.cause && !facts.has_other_causes)
+    {
+        text += &format!(" ({cause})");
+    }
+    if let Some(reload) = &first.reload
+        && all.iter().all(|facts| facts.reload == first.reload)
+    {
+        text += &format!("; {}", reload.describe());
+    }
+    if all.iter().all(|facts| facts.effect == first.effect)
+        && let Some(effect) = describe_effect(first.effect, all.iter().copied())
+    {
+        text += &format!("; {effect}");
+    }
+    text
+}
+
 fn format_checks(checks: &[&str]) -> Option<String> {
     let plural = if checks.len() > 1 { "s" } else { "" };
     (!checks.is_empty()).then(|| format!("health check{plural} \"{}\"", checks.join("\", \"")))
 }
 
-fn family_of(key: &AlertKey) -> Option<IpFamily> {
+pub(crate) fn family_of(key: &AlertKey) -> Option<IpFamily> {
     IpFamily::from_label(key.label(AlertLabel::Family)?)
 }
 
@@ -301,11 +352,18 @@ impl Outage<'_> {
         let needs_hint = reload.is_none() && self.all_facts().all(|facts| facts.has_shared_cause);
         let hint = needs_hint.then(|| SHARED_CAUSE_HINT.to_owned());
 
-        [Some(problem), reload, self.describe_effect(common), self.describe_traffic(), hint, also_drill]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>()
-            .join("; ")
+        [
+            Some(problem),
+            reload,
+            self.describe_unmeasured_effect(common),
+            self.describe_traffic(),
+            hint,
+            also_drill,
+        ]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join("; ")
     }
 
     /// Returns a text such as ` (health check "a", connect: refused; health checks "b", "c", status: 503)`.
@@ -346,42 +404,49 @@ impl Outage<'_> {
         clauses.into_values().reduce(|text, clause| format!("{text}; {clause}"))
     }
 
-    fn describe_effect(&self, common: &OutageFacts) -> Option<String> {
+    fn describe_unmeasured_effect(&self, common: &OutageFacts) -> Option<String> {
         let is_measured = self
             .all_facts()
             .all(|facts| facts.traffic.as_ref().is_some_and(|traffic| traffic.measured.is_some()));
-        let text = match common.effect {
-            OutageEffect::None => return None,
-            OutageEffect::FailedOver | OutageEffect::FailsOverWherePossible if is_measured => return None,
-            OutageEffect::FailedOver => return Some(self.describe_destinations()),
-            OutageEffect::FailsOverWherePossible => "traffic fails over where possible",
-            OutageEffect::SomeStranded => "some clients have no healthy cluster to fail over to",
-            OutageEffect::Fallback => "traffic has failed over to the fallback cluster",
-            OutageEffect::FailOpen => "serving unhealthy nodes (fail open)",
-            OutageEffect::NoAddresses => "no addresses are served",
-            OutageEffect::Ipv4Only => "clients must fall back to IPv4",
-            OutageEffect::Ipv6Only => "clients must fall back to IPv6",
-        };
-        Some(text.into())
+        match common.effect {
+            OutageEffect::FailedOver | OutageEffect::FailsOverWherePossible if is_measured => None,
+            effect => describe_effect(effect, self.all_facts()),
+        }
+    }
+}
+
+fn describe_effect<'f>(effect: OutageEffect, all: impl Iterator<Item = &'f OutageFacts>) -> Option<String> {
+    let text = match effect {
+        OutageEffect::None => return None,
+        OutageEffect::FailedOver => return Some(describe_destinations(all)),
+        OutageEffect::FailsOverWherePossible => "traffic fails over where possible",
+        OutageEffect::SomeStranded => "some clients have no healthy cluster to fail over to",
+        OutageEffect::Fallback => "traffic has failed over to the fallback cluster",
+        OutageEffect::FailOpen => "serving unhealthy nodes (fail open)",
+        OutageEffect::NoAddresses => "no addresses are served",
+        OutageEffect::Ipv4Only => "clients must fall back to IPv4",
+        OutageEffect::Ipv6Only => "clients must fall back to IPv6",
+    };
+    Some(text.into())
+}
+
+/// The largest comes first.
+fn describe_destinations<'f>(all: impl Iterator<Item = &'f OutageFacts>) -> String {
+    let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
+    for (cluster, percent) in all.flat_map(|facts| &facts.destinations) {
+        let total = totals.entry(cluster).or_default();
+        *total = total.saturating_add(*percent);
     }
 
-    /// The largest comes first.
-    fn describe_destinations(&self) -> String {
-        let mut totals: BTreeMap<&str, u32> = BTreeMap::new();
-        for (cluster, percent) in self.all_facts().flat_map(|facts| &facts.destinations) {
-            let total = totals.entry(cluster).or_default();
-            *total = total.saturating_add(*percent);
-        }
-        let mut clusters: Vec<&str> = totals.keys().copied().collect();
-        clusters.sort_by_key(|cluster| std::cmp::Reverse(totals[cluster]));
-        match clusters.len() {
-            0 => "other clusters are serving all traffic".into(),
-            1..=MAX_NAMED_DESTINATIONS => format!("traffic has failed over to {}", clusters.join(", ")),
-            _ => format!(
-                "traffic has failed over to several clusters, including {}",
-                clusters[..MAX_NAMED_DESTINATIONS].join(", ")
-            ),
-        }
+    let mut clusters: Vec<&str> = totals.keys().copied().collect();
+    clusters.sort_by_key(|cluster| std::cmp::Reverse(totals[cluster]));
+    match clusters.len() {
+        0 => "other clusters are serving all traffic".into(),
+        1..=MAX_NAMED_DESTINATIONS => format!("traffic has failed over to {}", clusters.join(", ")),
+        _ => format!(
+            "traffic has failed over to several clusters, including {}",
+            clusters[..MAX_NAMED_DESTINATIONS].join(", ")
+        ),
     }
 }
 
@@ -406,6 +471,7 @@ mod tests {
             subject: "cluster sin".into(),
             is_plural: false,
             services: None,
+            down_services: None,
             site: None,
             state: node.map_or(OutageState::NoHealthyNode, |node| OutageState::TooFewNodes {
                 available: 1,
