@@ -133,3 +133,24 @@ fn title_of_a_total_outage_names_production_first() {
         assert_eq!(summary.split([' ', ',']).nth(1), Some("play.live.example.com"), "{summary}");
     }
 }
+
+#[test]
+fn new_site_pages_only_after_it_has_been_up() {
+    let mut files = files_with("service.play.check = 'edge'\n");
+    let mut server = PagedServer::start(&files);
+    files.append(
+        "zones/clusters.toml",
+        "cluster.iad = { place = 'Ashburn', check = 'edge', node.a = ['192.0.2.41'] }\n",
+    );
+    server.sim.reload(&files).unwrap();
+    server.fail(&["iad"]);
+
+    let (pages, others) = server.collect_notifications();
+    assert_eq!((pages.len(), others.len(), others[0].kind), (0, 1, AlertKind::ClusterDown));
+    assert!(!others[0].summary.contains("failed over"), "{}", others[0].summary);
+
+    mark_up(&mut server.sim, "iad");
+    assert_eq!(server.collect_notifications().0, []);
+    server.fail(&["iad"]);
+    assert_eq!(server.collect_notifications().0.len(), 1);
+}

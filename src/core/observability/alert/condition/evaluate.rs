@@ -136,7 +136,7 @@ pub fn evaluate_health(
             conditions.push(AlertCondition {
                 place: Some(affected.clone()),
                 is_inhibited: is_inhibited_by_all_down(snapshot, pool),
-                is_noncritical: !pool.is_critical,
+                is_noncritical: !pool.is_critical || facts.effect == OutageEffect::NeverUp,
                 ..AlertCondition::outage(identity, facts.clone(), since)
             });
         }
@@ -443,14 +443,18 @@ fn predict_failover(
         .filter(uses_pool)
         .map(|index| find_deciding_group(snapshot, index, pool.id))
         .collect();
-    if group_indices.is_empty() {
+    let are_clients_served =
+        analyzer.cluster_down_impact(&pool.cluster.key, &[pool.family]) <= ViewerImpact::MaybeDownNodes;
+
+    if are_clients_served && pool.lacks_only_new_nodes() {
+        (OutageEffect::NeverUp, Vec::new())
+    } else if group_indices.is_empty() {
         // The cluster is only a fallback, so it has no traffic of its own.
         (OutageEffect::None, Vec::new())
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.
         (OutageEffect::FailsOverWherePossible, Vec::new())
-    } else if analyzer.cluster_down_impact(&pool.cluster.key, &[pool.family]) <= ViewerImpact::MaybeDownNodes
-    {
+    } else if are_clients_served {
         let targets = analyzer.failover_targets().percentages(pool.id, &group_indices).into_iter();
         let key = |id: ClusterId| Arc::clone(&snapshot.plan.inventory.cluster(id).key);
         (OutageEffect::FailedOver, targets.map(|(id, percent)| (key(id), percent)).collect())

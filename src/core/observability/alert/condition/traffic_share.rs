@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{AlertCondition, sanitize_line};
 use crate::authority::snapshot::Snapshot;
-use crate::observability::alert::text::outage::OutageTraffic;
+use crate::observability::alert::text::outage::{OutageEffect, OutageTraffic};
 use crate::observability::shares::{ClusterShareBasis, ClusterShares, is_out_of_rotation};
 
 /// Skips a cluster that still serves one address family or some services, because the share covers all of
@@ -12,6 +12,7 @@ use crate::observability::shares::{ClusterShareBasis, ClusterShares, is_out_of_r
 pub fn add_traffic_shares(conditions: &mut [AlertCondition], snapshot: &Snapshot, shares: &ClusterShares) {
     for condition in conditions {
         if let (Some(facts), Some(place)) = (&mut condition.facts, &condition.place)
+            && facts.effect != OutageEffect::NeverUp
             && let Some(traffic) = find_traffic(&place.cluster, snapshot, shares)
         {
             Arc::make_mut(facts).traffic = Some(traffic);

@@ -115,6 +115,8 @@ pub enum OutageEffect {
     NoAddresses,
     Ipv4Only,
     Ipv6Only,
+    /// Other clusters serve the clients, and none of the unavailable nodes has ever had any.
+    NeverUp,
 }
 
 /// The share of traffic that a cluster had before it failed.
@@ -426,6 +428,7 @@ fn describe_effect<'f>(effect: OutageEffect, all: impl Iterator<Item = &'f Outag
         OutageEffect::NoAddresses => "no addresses are served",
         OutageEffect::Ipv4Only => "clients must fall back to IPv4",
         OutageEffect::Ipv6Only => "clients must fall back to IPv6",
+        OutageEffect::NeverUp => "these nodes have not been up since they were added",
     };
     Some(text.into())
 }
