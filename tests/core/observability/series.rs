@@ -158,12 +158,13 @@ fn last<T>(points: &[T], count: usize) -> &[T] {
 }
 
 #[test]
-fn share_of_address_space_names_the_service_that_the_mean_understates() {
+fn share_of_address_space_does_not_fall_as_services_are_added() {
     let mut server = SampledServer::start();
     server.fail("sin");
     server.run(1, &[]);
     let alone = server.shares.failovers["sin"].before.fraction;
-    assert!(!server.alert_summary().contains("across all services"), "{}", server.alert_summary());
+    let expected = format!("had {:.1}% of address space for play.live.example.com A", 100.0 * alone);
+    assert!(server.alert_summary().contains(&expected), "{expected}: {}", server.alert_summary());
 
     let ingest = "[cluster.in]\nplace = [1, 1]\ncheck = \"edge\"\nnode.in-1 = [\"192.0.2.99\"]\n";
     let mut files = config_files(&format!("{CLUSTERS}{ingest}"));
@@ -175,11 +176,6 @@ fn share_of_address_space_names_the_service_that_the_mean_understates() {
     server.fail("sin");
     server.run(1, &[]);
 
-    let percent = 100.0 * alone;
-    let expected = format!(
-        "{:.1}% of address space across all services ({percent:.1}% for play.live.example.com A)",
-        percent / 2.0
-    );
     assert!(server.alert_summary().contains(&expected), "{expected}: {}", server.alert_summary());
 }
 
@@ -370,5 +366,5 @@ fn without_queries_a_failed_cluster_reports_address_space() {
     server.run(1, &[]);
     assert_eq!(server.shares.failovers["sin"].before, before);
     assert_eq!(server.shares.current["sin"], ClusterShare { fraction: 0.0, of: AddressSpace });
-    assert!(server.alert_summary().ends_with("% of address space"));
+    assert!(server.alert_summary().ends_with("% of address space for play.live.example.com A"));
 }

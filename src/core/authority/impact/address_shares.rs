@@ -7,12 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::client_weights::list_address_share;
 use super::displaced::{ClientGroup, find_displacements};
-use super::text::format_percent;
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::ClusterId;
-
-/// A service's share is named next to the mean of all services if it is this many times as large.
-const NOTABLE_SHARE_RATIO: f64 = 1.2;
 
 /// A share of address space in the service and address family in which it is largest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,32 +18,13 @@ pub struct ServiceShare {
     pub fraction: f64,
 }
 
-impl ServiceShare {
-    /// Returns `None` unless `fraction` is well above the `mean` of all services.
-    pub(super) fn if_notable(
-        services: &[String],
-        rtype: &str,
-        fraction: f64,
-        mean: f64,
-    ) -> Option<ServiceShare> {
-        let name = services.first()?.trim_end_matches('.');
-        let is_notable = fraction > NOTABLE_SHARE_RATIO * mean;
-        is_notable.then(|| ServiceShare { service: format!("{name} {rtype}"), fraction })
-    }
-
-    /// Returns the words that follow the mean, with a leading space.
-    pub fn qualify_mean(&self) -> String {
-        format!(" across all services ({} for {})", format_percent(self.fraction), self.service)
-    }
-}
-
 /// Shares of all geolocated addresses, by cluster name. IPv4 and IPv6 count for half each, and services count
 /// by their demand.
 #[derive(Debug, Default)]
 pub(crate) struct AddressSpaceShares {
     /// The addresses whose first choice each cluster is.
     pub(crate) preferred: BTreeMap<Arc<str>, f64>,
-    /// Only for the clusters that are much more important to one service than `preferred` says.
+    /// The same share in the service that depends most on each cluster.
     pub(crate) largest: BTreeMap<Arc<str>, ServiceShare>,
     /// The addresses that each cluster gets now.
     pub(crate) served: BTreeMap<Arc<str>, f64>,
@@ -93,9 +70,9 @@ impl AddressSpaceShares {
         let mut shares =
             AddressSpaceShares { served: preferred.clone(), preferred, ..AddressSpaceShares::default() };
         for (id, (fraction, group)) in largest {
-            let mean = shares.preferred[&name(id)];
-            let share = ServiceShare::if_notable(&group.services, group.route.rtype_name(), fraction, mean);
-            shares.largest.extend(share.map(|share| (name(id), share)));
+            let Some(owner) = group.services.first() else { continue };
+            let service = format!("{} {}", owner.trim_end_matches('.'), group.route.rtype_name());
+            shares.largest.insert(name(id), ServiceShare { service, fraction });
         }
 
         for displaced in find_displacements(snapshot, &groups) {

@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use super::address_shares::ServiceShare;
 use super::assignment::FAIL_OPEN_LABEL;
 use super::report::{
     ClusterLoadImpact, DegradedCluster, FailoverMove, ImpactReport, QueryImpact, ServiceImpact,
@@ -13,10 +12,20 @@ use crate::steering::choose::NoClusterReason;
 
 /// Maximum number of service names to list. The rest are only counted.
 const LISTED_SERVICES_MAX: usize = 4;
+/// A service's share is named next to the mean of all services if it is this many times as large.
+const NOTABLE_SHARE_RATIO: f64 = 1.2;
 /// Smaller shares are omitted because they would display as 0.0%.
 pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
 /// Shown instead of a cluster name for clients that get no address.
 pub(super) const NO_CLUSTER: &str = "(none)";
+
+/// Returns the words that follow the `mean` share of moved clients, if it understates that of the `largest` service.
+fn qualify_mean(mean: f64, largest: &ServiceImpact) -> Option<String> {
+    let name = largest.services.first()?.trim_end_matches('.');
+    let share = largest.moved.share;
+    (share > NOTABLE_SHARE_RATIO * mean)
+        .then(|| format!(" across all services ({} for {name} {})", format_percent(share), largest.family))
+}
 
 impl ImpactReport {
     /// Returns a one-line summary.
@@ -32,10 +41,7 @@ impl ImpactReport {
             moved => {
                 let weighted = self.format_weighted(moved, |impact| impact.moved);
                 let largest = self.critical_services().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
-                let largest = largest.and_then(|impact| {
-                    ServiceShare::if_notable(&impact.services, impact.family, impact.moved.share, moved)
-                });
-                let scope = largest.map(|share| share.qualify_mean()).unwrap_or_default();
+                let scope = largest.and_then(|impact| qualify_mean(moved, impact)).unwrap_or_default();
                 format!("{} of clients{weighted} move to another cluster{scope}", format_percent(moved))
             }
         };

@@ -52,10 +52,13 @@ pub struct ClusterShare {
 }
 
 impl ClusterShare {
-    /// A share of address space is a mean of all services, so this also names the `largest` part of it.
+    /// A share of address space is a mean of all services, which falls as names are added. The `largest` share in
+    /// one service therefore replaces it.
     pub fn describe(self, largest: Option<&ServiceShare>) -> String {
         match (self.of, largest) {
-            (ClusterShareBasis::AddressSpace, Some(largest)) => format!("{self}{}", largest.qualify_mean()),
+            (ClusterShareBasis::AddressSpace, Some(largest)) => {
+                format!("{} of address space for {}", format_percent(largest.fraction), largest.service)
+            }
             _ => self.to_string(),
         }
     }
@@ -66,7 +69,7 @@ impl ClusterShare {
 pub struct ClusterFailover {
     /// The cluster's share of all traffic before it left rotation.
     pub before: ClusterShare,
-    /// The service that depends most on the cluster, if the mean of all services understates that.
+    /// The service that depends most on the cluster. `None` if it is no client's first choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_affected: Option<ServiceShare>,
     /// The clusters that took over the most, largest first. Empty if no other cluster took over.

@@ -14,8 +14,12 @@ const HIGH_UTILIZATION: f64 = 0.95;
 /// For a cluster that is out of rotation, renders the share that it had before.
 pub(super) fn render_share(cluster: &ClusterStatus) -> Html {
     let before = cluster.failover.as_ref().map(|failover| failover.before);
+    let most_affected = cluster.failover.as_ref().and_then(|failover| failover.most_affected.as_ref());
+    let is_estimate = before.is_some_and(|share| share.of == ClusterShareBasis::AddressSpace);
     html! {
-        @if let Some(share) = before.or(cluster.share) {
+        @if let (true, Some(largest)) = (is_estimate, most_affected) {
+            "had " (format_percent(largest.fraction)) " " span.quiet { "of address space for " (largest.service) }
+        } @else if let Some(share) = before.or(cluster.share) {
             @if before.is_some() { "had " }
             (format_percent(share.fraction)) " " span.quiet { "of " (share.of.label()) }
         } @else { span.quiet { "–" } }
