@@ -21,7 +21,6 @@ use super::notifications::{
 use crate::authority::snapshot::Snapshot;
 use crate::base::time::CurrentTime;
 use crate::observability::alert::active::ActiveAlerts;
-use crate::observability::alert::condition::AlertCondition;
 use crate::observability::alert::condition::batch::ConditionBatch;
 use crate::observability::alert::condition::evaluate::HealthConditions;
 use crate::observability::alert::condition::expiry::{
@@ -30,9 +29,10 @@ use crate::observability::alert::condition::expiry::{
 use crate::observability::alert::condition::flapping::FlapMonitor;
 use crate::observability::alert::condition::recovery::has_recovered;
 use crate::observability::alert::condition::traffic_share::add_traffic_shares;
+use crate::observability::alert::condition::{AlertCondition, AlertKind};
 use crate::observability::alert::delivery::incident_keys::OpenIncidents;
 use crate::observability::alert::manager::{AlertManager, StoredAlert};
-use crate::observability::alert::notification::{Alert, Notification};
+use crate::observability::alert::notification::{Alert, AlertEvent, Notification};
 use crate::observability::alert::timing::AlertTiming;
 
 /// How long the conditions of an unchanged snapshot are reused. Some conditions arise only because time passes.
@@ -73,6 +73,8 @@ pub struct AlertCoordinator {
     dedup: AlertDeduplicator,
     flapping: FlapMonitor,
     cache: HealthConditionCache,
+    /// The undelivered notifications, by notifier, about an isolation that has ended but may still return.
+    withheld: Vec<(Arc<str>, Arc<Notification>)>,
     /// The manager's revision that [`ActiveAlerts`] shows.
     shown_revision: Option<u64>,
     /// The manager's revision when its alerts were last passed on, and whether this server was in a fleet then.
@@ -94,6 +96,7 @@ impl AlertCoordinator {
             dedup,
             flapping: FlapMonitor::from_stored(&stored.reported, time.instant),
             cache: HealthConditionCache::default(),
+            withheld: Vec::new(),
             shown_revision: None,
             last_shared: None,
             stored,
@@ -163,7 +166,12 @@ impl AlertCoordinator {
         }
 
         let current = (self.manager.revision(), is_in_fleet);
-        let firing = (self.last_shared.replace(current) != Some(current)).then(|| {
+        let have_alerts_changed = self.last_shared.replace(current) != Some(current);
+        if have_alerts_changed {
+            self.withhold_ended_isolation(queues);
+        }
+
+        let firing = have_alerts_changed.then(|| {
             let mark_shared =
                 |alert: Alert| Alert { is_shared: is_in_fleet && !alert.identity.is_server_local(), ..alert };
             self.manager.firing_alerts().into_iter().map(mark_shared).collect()
@@ -195,6 +203,33 @@ impl AlertCoordinator {
             self.stored = Arc::new(current);
             Arc::clone(&self.stored)
         })
+    }
+
+    /// An isolated server often cannot deliver its alert about that until the problem is over. A receiver then gets
+    /// only the resolution, unless the isolation returns first.
+    fn withhold_ended_isolation(&mut self, queues: &dyn NotifierQueues) {
+        let kind = AlertKind::VantageInDoubt;
+        let reported =
+            self.manager.tracked_conditions().find(|(condition, _)| condition.identity.kind == kind);
+        let group = reported.and_then(|(_, group)| group).map(|group| Arc::clone(&group.name));
+        let is_active = self.manager.uncleared_alerts().any(|key| key.kind == kind);
+
+        for (notifier, queue) in queues.undelivered() {
+            for queued in queue {
+                let is_current = is_active && group.as_ref() == Some(&queued.group.name);
+                if queued.kind == kind && queued.event != AlertEvent::Resolved && !is_current {
+                    queues.cancel_pending(&notifier, &queued);
+                    self.withheld.push((Arc::clone(&notifier), queued));
+                }
+            }
+        }
+
+        self.withheld.retain(|(_, notification)| group.as_ref() == Some(&notification.group.name));
+        if is_active {
+            for (notifier, notification) in self.withheld.drain(..) {
+                queues.send_to_notifier(&notifier, notification);
+            }
+        }
     }
 
     fn update_conditions(

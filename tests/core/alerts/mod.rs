@@ -8,6 +8,7 @@ mod alert_outage_text;
 mod alert_properties;
 mod alert_rejected;
 mod alert_summary;
+mod alert_withheld;
 mod behind_cdn;
 mod cdn_answers;
 mod incident_keys;
