@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::display_state::{DisplayState, collect_node_states};
 use steerdns_core::observability::alert::summary::ProblemSummary;
@@ -297,6 +298,27 @@ fn outage_names_the_commit_that_broke_the_check() {
 
         change_check(&mut sim, 80, failing);
         assert_eq!(blamed_commit(&sim), None, "the original check fails too");
+    }
+}
+
+#[test]
+fn rollback_does_not_count_nodes_as_failed_while_they_wait_for_a_segment() {
+    let waiting = FailureCause { is_awaiting_progress: true, ..FailureCause::new("playlist", "waiting") };
+    for (cause, expected) in [(waiting, 0), (FailureCause::http_status(404, "404"), 3)] {
+        let mut sim = start_sim("");
+        change_check(&mut sim, 81, &["sin-1", "sin-2", "fra-1"]);
+
+        sim.changes.clear();
+        sim.reload(&config_files(CLUSTERS, "")).unwrap();
+        let (dallas, used): (Vec<_>, Vec<_>) = sim
+            .select_targets("all", None)
+            .into_iter()
+            .partition(|target| &*target.spec.key.cluster == "dallas");
+        dallas.iter().for_each(|target| sim.bring_up(target));
+        (0..3).for_each(|_| sim.record_result_for_all(&used, &ProbeResult::Failed(cause.clone())));
+
+        let results = sim.changes.iter().find_map(|changes| changes.changed_checks.as_ref());
+        assert_eq!(results.map_or(0, |results| results.failed), expected, "{cause}");
     }
 }
 

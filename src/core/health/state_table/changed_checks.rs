@@ -120,11 +120,14 @@ impl ChangedCheckResults {
         for HealthTableEntry { target, status, .. } in entries {
             let node = (target.cluster, target.node);
             all.insert(node);
-            if status.tracker.verdict() == Verdict::Down {
+
+            let cause = status.tracker.raw_verdict().cause.as_ref();
+            let is_awaiting_progress = cause.is_some_and(|cause| cause.is_awaiting_progress);
+            if status.tracker.verdict() == Verdict::Down && !is_awaiting_progress {
                 failed.insert(node);
                 failed_checks.insert(Arc::clone(&target.spec.key.check));
-                first_cause = first_cause.or(status.tracker.raw_verdict().cause.as_ref());
-            } else if status.is_awaiting_first_result() {
+                first_cause = first_cause.or(cause);
+            } else if is_awaiting_progress || status.is_awaiting_first_result() {
                 pending.insert(node);
                 pending_checks.insert(Arc::clone(&target.spec.key.check));
             }

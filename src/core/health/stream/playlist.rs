@@ -188,7 +188,11 @@ impl StreamMonitor {
             }
             ProgressEvidence::Required | ProgressEvidence::Fresh => {
                 let next = playlist.next_sequence();
-                return fail(format!("has not advanced since it was first seen; waiting for segment {next}"));
+                let message = format!("has not advanced since it was first seen; waiting for segment {next}");
+                return Err(FailureCause {
+                    is_awaiting_progress: true,
+                    ..FailureCause::new("playlist", message)
+                });
             }
         }
         Ok(())
