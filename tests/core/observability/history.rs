@@ -761,7 +761,6 @@ fn report_has_five_summary_lines_one_chart_and_one_row_for_brief_moves() {
     let row_count =
         |title: &str| document.sections.iter().find(|section| section.title == title).unwrap().rows.len();
     assert_eq!((report.moves.len(), row_count("Rerouted traffic")), (41, 2));
-    assert_eq!(row_count("Traffic affected over time"), 12);
     let chart = document.chart.as_ref().unwrap();
     let labels: Vec<&str> = chart.ticks.iter().map(|(_, label)| label.as_str()).collect();
     assert_eq!(labels, ["08:01", "08:02", "08:03"], "the axis covers the incident, not the whole hour");

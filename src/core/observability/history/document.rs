@@ -14,7 +14,7 @@ pub struct ReportDocument {
     pub summary: Vec<(&'static str, String)>,
     /// Sentences below the summary that say what did not happen, in place of empty sections.
     pub remarks: Vec<String>,
-    /// The timeline chart, or `None` if there was no incident. Markdown has its figures in a table instead.
+    /// The timeline chart, or `None` if there was no incident. Markdown omits it.
     pub chart: Option<ReportChart>,
     pub sections: Vec<ReportSection>,
 }

@@ -69,7 +69,6 @@ pub struct TrafficImpactPoint {
 pub(super) struct TrafficImpactInterval {
     pub(super) since_ms: u64,
     pub(super) until_ms: u64,
-    pub(super) mean_share: f64,
     pub(super) peak_share: f64,
     /// The peak share that got down nodes or SERVFAIL.
     pub(super) failed_peak_share: f64,
@@ -194,9 +193,6 @@ impl TrafficImpact {
                 TrafficImpactInterval { since_ms, until_ms, ..TrafficImpactInterval::default() };
             let first = self.timeline.partition_point(|point| point.at.0 <= since_ms).saturating_sub(1);
             for pair in self.timeline[first..].windows(2).take_while(|pair| pair[0].at.0 < until_ms) {
-                let overlap_ms = pair[1].at.0.min(until_ms) - pair[0].at.0.max(since_ms);
-                interval.mean_share +=
-                    pair[0].affected_share * overlap_ms as f64 / (until_ms - since_ms) as f64;
                 interval.peak_share = interval.peak_share.max(pair[0].affected_share);
                 interval.failed_peak_share = interval.failed_peak_share.max(pair[0].failed_share);
             }

@@ -1,11 +1,12 @@
-//! The incident report's tables of traffic shifts: periods in which clients did not get healthy nodes of
+//! The incident report's table of traffic shifts: periods in which clients did not get healthy nodes of
 //! their preferred cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::{
-    ReportSectionBuilder, describe_shift_cause, describe_skip_reason, format_duration_ms, format_name_list,
-    format_secs, format_share,
+    ReportSectionBuilder, describe_shift_cause, describe_skip_reason, format_name_list, format_secs,
+    format_share,
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
@@ -21,8 +22,6 @@ const SHIFT_MERGE_GAP_MS: u64 = 60_000;
 const BRIEF_SHIFT_SECS: f64 = 10.0;
 /// A shift is not brief if it lasts this fraction of the longest one, so a short incident keeps its details.
 const BRIEF_SHIFT_FRACTION: f64 = 0.25;
-/// The maximum number of rows in the table of the affected share over time.
-const MAX_TIMELINE_ROWS: usize = 12;
 /// The columns of the traffic shift table.
 const SHIFT_COLUMNS: [&str; 9] = [
     "Duration",
@@ -36,36 +35,10 @@ const SHIFT_COLUMNS: [&str; 9] = [
     "Services",
 ];
 
-impl ReportSectionBuilder<'_> {
-    /// Builds the incident report's table of the affected share of traffic over time, which has the figures
-    /// of its chart. It has no rows if the share was constant, because the summary states it.
-    pub(super) fn traffic_timeline_section(&self) -> ReportSection {
-        let traffic = &self.report.summary.traffic;
-        let intervals = Some(traffic.split_into_intervals(MAX_TIMELINE_ROWS)).filter(|all| all.len() > 1);
-        let rows = intervals.into_iter().flatten().map(|interval| ReportRow {
-            cells: vec![
-                self.format_time(WallTime(interval.since_ms)),
-                format_duration_ms(interval.until_ms - interval.since_ms),
-                format_share(interval.mean_share, traffic.basis),
-                format_percent(interval.peak_share),
-                format_percent(interval.failed_peak_share),
-            ],
-            is_severe: interval.failed_peak_share > 0.0,
-        });
-        ReportSection {
-            title: "Traffic affected over time".into(),
-            columns: vec![
-                "Time",
-                "Duration",
-                "Average share",
-                "Peak share",
-                "Peak share without a healthy node",
-            ],
-            rows: rows.collect(),
-            remarks: Vec::new(),
-        }
-    }
+/// By source and destination, the disjoint periods in which clients went that way, in time order.
+type DestinationIndex<'s> = BTreeMap<&'s str, BTreeMap<Option<&'s str>, Vec<Range<WallTime>>>>;
 
+impl ReportSectionBuilder<'_> {
     pub(super) fn traffic_shifts_section(&self) -> ReportSection {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
         let rows = self.traffic_shift_rows(&shifts);
@@ -112,24 +85,20 @@ impl ReportSectionBuilder<'_> {
         }
         rows.extend(brief.into_iter().flat_map(merge_adjacent_groups));
         rows.sort_by_key(|group| group[0].since);
-        rows.iter().map(|group| self.traffic_shift_row(group)).collect()
+
+        let destinations = index_destinations(shifts);
+        rows.iter().map(|group| self.traffic_shift_row(group, &destinations)).collect()
     }
 
     /// Builds one row of the incident report's rerouting table for a `group` of traffic shifts (periods in
     /// which clients did not get healthy nodes of their preferred cluster), which must be non-empty and start
     /// with the earliest. The duration, shares of traffic,
     /// countries and latency all describe the group's clients within the report's period.
-    fn traffic_shift_row(&self, group: &[&TrafficShift]) -> ReportRow {
+    fn traffic_shift_row(&self, group: &[&TrafficShift], destinations: &DestinationIndex<'_>) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
         let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();
         // Queries are counted for the cluster that lost them. How they divide among destinations is not recorded.
-        let is_other_destination = |other: &TrafficShift| {
-            let is_concurrent = |own: &&TrafficShift| {
-                own.key.from == other.key.from && own.since < other.until && other.since < own.until
-            };
-            group.iter().any(is_concurrent) && keys().all(|key| key.to != other.key.to)
-        };
-        let impact = match self.report.moves.iter().any(is_other_destination) {
+        let impact = match has_other_destination(group, destinations) {
             true => TrafficImpact::measure_address_space(&phases),
             false => TrafficImpact::measure(&phases, &self.report.query_weights),
         };
@@ -170,6 +139,34 @@ impl ReportSectionBuilder<'_> {
             keys().any(|key| key.gets != "answered"),
         )
     }
+}
+
+/// `shifts` are in time order.
+fn index_destinations<'s>(shifts: &[&'s TrafficShift]) -> DestinationIndex<'s> {
+    let mut index = DestinationIndex::new();
+    for &shift in shifts {
+        let periods =
+            index.entry(shift.key.from.as_str()).or_default().entry(shift.key.to.as_deref()).or_default();
+        match periods.last_mut() {
+            Some(last) if shift.since <= last.end => last.end = last.end.max(shift.until),
+            _ => periods.push(shift.since..shift.until),
+        }
+    }
+    index
+}
+
+/// Returns whether a source of `group` also sent clients to a destination outside it at the same time.
+fn has_other_destination(group: &[&TrafficShift], destinations: &DestinationIndex<'_>) -> bool {
+    let own: BTreeSet<Option<&str>> = group.iter().map(|shift| shift.key.to.as_deref()).collect();
+    for shift in group {
+        for (to, periods) in &destinations[shift.key.from.as_str()] {
+            let next = periods.partition_point(|period| period.end <= shift.since);
+            if !own.contains(to) && periods.get(next).is_some_and(|period| period.start < shift.until) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// Merges the groups that overlap or follow each other closely. The earliest shift comes first in each group,
