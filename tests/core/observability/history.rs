@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::health::verdict::{FailureCause, ProbeResult};
 use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent, StoredEvent, TargetOutage};
 use steerdns_core::observability::history::outages::OutageTracker;
@@ -17,6 +18,9 @@ use steerdns_core::observability::history::report::IncidentReport;
 use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::observability::history::server_log::ServerLog;
 use steerdns_core::observability::history::traffic_shifts::TrafficShiftTracker;
+use steerdns_core::steering::balance::output::ShedShare;
+use steerdns_core::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList};
+use steerdns_core::topology::cluster::ClusterId;
 use steerdns_io::admin::dashboard::render_report_html;
 use steerdns_io::state::{MAX_HISTORY_BYTES, append_history, read_history_page};
 
@@ -119,6 +123,28 @@ impl RecordedServer {
     ) {
         self.sim.select_targets(selector, None).iter().for_each(|target| action(&mut self.sim, target));
         self.record_snapshot();
+    }
+
+    /// Makes the load balancer send the clients of the cluster `away` to their second choice, and no others.
+    /// `shed_share` is what it reports about that cluster.
+    pub(super) fn rebalance(&mut self, away: Option<&str>, shed_share: Option<ShedShare>) {
+        let plan = Arc::clone(&self.sim.snapshot.plan);
+        let away_id: Option<ClusterId> = away.and_then(|key| plan.inventory.find_id(key));
+
+        let mut adjustments = RankAdjustments::default();
+        for group in &plan.groups {
+            let lists = plan.maps[usize::from(group.map)].policy_map.lists.iter().map(|list| {
+                (list.clusters.first().copied() == away_id).then(|| RerankedList {
+                    clusters: None,
+                    costs_ms: list.costs_ms.clone(),
+                    start_ranks: Some(Arc::new([1; 64])),
+                    divided_slots: None,
+                })
+            });
+            adjustments.groups.push(RerankedGroup { lists: lists.collect() });
+        }
+        adjustments.shed_shares.extend(away.map(Arc::<str>::from).zip(shed_share));
+        self.sim.handle_event(PublisherEvent::Reranked(plan, Arc::new(adjustments)));
     }
 
     /// Builds the report so far, from the serialized log lines.
@@ -244,13 +270,48 @@ fn rerouting_past_a_held_back_or_drained_cluster_is_reported_as_avoidable() {
     assert_eq!(shares, [64.0, 64.0, 64.0, 64.0, 57.0], "slow start uses 7 of 64 slots at first");
     // A report on a later period ignores the earlier shares.
     let log = ServerLog { name: "ns1".into(), entries: recorded.entries.clone() };
-    let late = IncidentReport::from_logs(&[log], &[], period(37, 50)).moves;
+    let late = IncidentReport::from_logs(&[log], &[], period(38, 50)).moves;
     assert!(
         late.len() == 1 && late[0].share < 0.35 && late[0].key.why == DisplacementReason::SlowStart,
         "{late:#?}"
     );
     let markdown = build_report_document(&recorded.build_report(), 0).to_markdown();
     assert!(markdown.contains("closer cluster that was operational for a total of 25.0 s"), "{markdown}");
+}
+
+#[test]
+fn clients_that_wait_for_the_load_balancer_after_a_drain_are_not_reported_as_shed() {
+    let shedding = ShedShare { fraction: 1.0, is_returning: false };
+    for (shed_share, expected) in
+        [(None, "6-7 sin SlowStart -> fra answered"), (Some(shedding), "6-7 sin Load -> fra answered")]
+    {
+        let mut recorded = RecordedServer::new(&config_files("ramp = \"0s\"\n"));
+        recorded.advance_secs(1);
+        recorded.sim.apply_override("drain", "sin", None).unwrap();
+        recorded.rebalance(Some("sin"), shed_share);
+        recorded.advance_secs(5);
+        recorded.sim.apply_override("clear", "sin", None).unwrap();
+        recorded.advance_secs(1);
+        recorded.rebalance(None, None);
+        recorded.advance_secs(70);
+
+        assert_eq!(recorded.format_moves()[1..], [expected]);
+    }
+}
+
+#[test]
+fn slow_start_takes_few_entries() {
+    let mut recorded = RecordedServer::new(&config_files("ramp = \"60s\"\n"));
+    recorded.advance_secs(1);
+    recorded.apply_to_targets("sin", SimServer::bring_down);
+    recorded.advance_secs(20);
+    recorded.apply_to_targets("sin", SimServer::bring_up);
+    recorded.advance_secs(70);
+
+    let steps = recorded.entries.iter().filter(|entry| {
+        matches!(&entry.event, HistoryEvent::Move(state) if state.key.why == DisplacementReason::SlowStart)
+    });
+    assert!((4..=10).contains(&steps.count()), "{:?}", recorded.format_moves());
 }
 
 #[test]

@@ -40,6 +40,8 @@ const ROUNDING_THRESHOLD: f64 = 1e-9;
 /// Shifts caused by load or path quality are ignored if they affect a smaller share than this, both of a
 /// service's address space and of the queries. A large market can have very few addresses.
 const MIN_RERANKED_SHARE: f64 = 0.001;
+/// A slow start is logged again once its cluster has regained this many slots. Every step would fill half of the history.
+const SLOW_START_STEP_SLOTS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub struct TrafficShiftTracker {
@@ -60,13 +62,24 @@ pub struct TrafficShiftTracker {
     is_reranked: bool,
     /// The shedding clusters at the last scan.
     shed_shares: BTreeMap<Arc<str>, ShedShare>,
+    /// Whether, at the last scan, the load balancer had yet to return clients to a cluster that sheds none.
+    has_returning_clients: bool,
     /// Whether dynamic records have changed since the audiences were built.
     are_names_stale: bool,
     /// When the last scan ran, and the delay after it.
     last_scan: Option<(Instant, Duration)>,
-    /// The ongoing shifts as last reported, each with the indexes of its clients' ranked lists.
-    ongoing: BTreeMap<TrafficShiftKey, (TrafficShiftState, Vec<u32>)>,
+    ongoing: BTreeMap<TrafficShiftKey, OngoingShift>,
     query_shares: QueryShareEstimator,
+}
+
+/// A shift as it was last reported.
+#[derive(Debug)]
+struct OngoingShift {
+    state: TrafficShiftState,
+    /// The indexes of the clients' ranked lists.
+    lists: Vec<u32>,
+    /// For a slow start without a client limit, the number of slots that the cluster had regained.
+    regained_slots: Option<u32>,
 }
 
 /// Everything about a pool that traffic shifts depend on.
@@ -213,7 +226,8 @@ impl TrafficShiftTracker {
     fn has_shedding_changed(&self, snapshot: &Snapshot) -> bool {
         let current = &snapshot.rank_adjustments.shed_shares;
         let mut pairs = current.values().zip(self.shed_shares.values());
-        current.keys().ne(self.shed_shares.keys())
+        self.has_returning_clients && self.is_reranked
+            || current.keys().ne(self.shed_shares.keys())
             || pairs.any(|(new, old)| (new.fraction - old.fraction).abs() >= SHEDDING_THRESHOLD)
     }
 
@@ -234,7 +248,8 @@ impl TrafficShiftTracker {
         let displacements = find_displacements(&snapshot, &self.audiences);
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
-        for displaced in displacements {
+        self.has_returning_clients = false;
+        for mut displaced in displacements {
             let audience = &self.audiences[displaced.client_group];
             let share = displaced.share;
             let query_share = match audience.split_by_cname_home(&snapshot, &displaced) {
@@ -247,13 +262,37 @@ impl TrafficShiftTracker {
                 continue;
             }
 
+            let home = snapshot.pool(displaced.from, &audience.route);
+            let home_key = &snapshot.plan.inventory.cluster(displaced.from).key;
+            if displaced.reason == DisplacementReason::Load
+                && !snapshot.rank_adjustments.shed_shares.contains_key(home_key)
+            {
+                // The load balancer lags one step behind the slots that a cluster regains.
+                if home.pool.open_slots != u64::MAX {
+                    continue;
+                }
+                displaced.reason = DisplacementReason::SlowStart;
+                self.has_returning_clients = true;
+            }
+            let is_ramping =
+                displaced.reason == DisplacementReason::SlowStart && home.limited_since.is_none();
+            let regained_slots = is_ramping.then_some(home.pool.open_slots.count_ones());
+
             let key = traffic_shift_key(&snapshot, audience, &displaced);
             let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();
 
             let previous = ended.remove(&key);
-            let has_same_lists = previous.as_ref().is_some_and(|(_, old_lists)| *old_lists == lists);
-            let since_ms = previous.as_ref().map_or(at_ms, |(old, _)| old.since_ms);
-            let is_unchanged = |(old, _): &(TrafficShiftState, Vec<u32>)| {
+            let has_same_lists = previous.as_ref().is_some_and(|old| old.lists == lists);
+            let since_ms = previous.as_ref().map_or(at_ms, |old| old.state.since_ms);
+            let is_unchanged = |previous: &OngoingShift| {
+                if let (Some(before), Some(after)) = (previous.regained_slots, regained_slots)
+                    && has_same_lists
+                    && (before + 1..before + SLOW_START_STEP_SLOTS).contains(&after)
+                {
+                    return true;
+                }
+
+                let old = &previous.state;
                 let has_same_clients = match has_health_changed && !is_balanced {
                     true => has_same_lists && is_within(old.share, share, ROUNDING_THRESHOLD),
                     false => is_within(old.share, share, SHARE_CHANGE_THRESHOLD),
@@ -271,7 +310,7 @@ impl TrafficShiftTracker {
 
             let added_ms = displaced.added_ms;
             let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
-            self.ongoing.insert(key, (state.clone(), lists));
+            self.ongoing.insert(key, OngoingShift { state: state.clone(), lists, regained_slots });
             let map = Arc::clone(audience.client_map(&snapshot));
             let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
             changes.push(TrafficShiftChange { state, clients });
@@ -279,7 +318,7 @@ impl TrafficShiftTracker {
 
         let ended = ended.into_values();
         let ended =
-            ended.map(|(state, _)| TrafficShiftState { at_ms, share: 0.0, query_share: None, ..state });
+            ended.map(|shift| TrafficShiftState { at_ms, share: 0.0, query_share: None, ..shift.state });
         changes.extend(ended.map(|state| TrafficShiftChange { state, clients: None }));
 
         let pause = PAUSE_PER_ENTRY.saturating_mul(u32::try_from(changes.len()).unwrap_or(u32::MAX));
@@ -290,7 +329,7 @@ impl TrafficShiftTracker {
     }
 
     pub fn ongoing_shifts(&self) -> impl Iterator<Item = &TrafficShiftState> {
-        self.ongoing.values().map(|(state, _)| state)
+        self.ongoing.values().map(|shift| &shift.state)
     }
 }
 
