@@ -555,6 +555,42 @@ fn events_from_servers_with_skewed_clocks_are_merged() {
 }
 
 #[test]
+fn records_of_an_isolated_server_count_only_if_there_are_no_better_ones() {
+    let isolation = |is_isolated: bool| {
+        let details = json!({ "kind": "isolation", "doubts": is_isolated, "family": "IPv4" });
+        json!({ "kind": "event", "of": "isolation", "what": "", "details": details })
+    };
+    let alone = json!({ "kind": "alert", "alert": "NameserverAlone", "event": "fired", "summary": "" });
+    let log = |name: &str, entries: &[(u64, Value)]| {
+        server_log(
+            name,
+            &[&[(0, event_json("start"))][..], entries, &[(40, event_json("alive"))][..]].concat(),
+        )
+    };
+
+    let outage = (25, outage_json(10, 2, Some(25)));
+    let isolated = log("ns1", &[(13, isolation(true)), outage.clone(), (25, isolation(false))]);
+    let cut_off = log("ns1", &[outage.clone(), (30, alone.clone())]);
+    let healthy = log("ns2", &[(20, event_json("alive"))]);
+    let also_isolated = log("ns2", &[(14, isolation(true))]);
+    let also_alone = log("ns2", &[(30, alone)]);
+    for (own, other, expected) in [
+        (&isolated, Some(&healthy), 0),
+        (&isolated, Some(&also_alone), 0),
+        (&isolated, Some(&also_isolated), 1),
+        (&isolated, Some(&server_log("ns2", &[])), 1),
+        (&isolated, None, 1),
+        (&cut_off, Some(&healthy), 0),
+        (&cut_off, Some(&also_alone), 1),
+        (&log("ns1", &[outage]), Some(&healthy), 1),
+    ] {
+        let logs: Vec<ServerLog> = std::iter::once(own).chain(other).cloned().collect();
+        let report = IncidentReport::from_logs(&logs, &[], period(0, 40));
+        assert_eq!((report.summary.nodes, report.isolations.len()), (expected, 1 - expected), "{logs:#?}");
+    }
+}
+
+#[test]
 fn each_alert_has_one_row_with_its_notifications_and_its_end() {
     let alert = |name: &str, event: &str, summary: &str| json!({ "kind": "alert", "alert": name, "event": event, "summary": summary });
     let notify = |receiver: &str, outcome: &str, alert: &Value| {

@@ -29,6 +29,7 @@
 pub mod activity;
 pub mod document;
 pub mod entry;
+pub mod isolation;
 pub mod outages;
 pub mod path_incidents;
 pub mod period;

@@ -9,6 +9,7 @@ use super::entry::{
     AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, PathIncident, TargetOutage,
     TrafficShiftKey,
 };
+use super::isolation::{IsolatedPeriod, discard_isolated_records};
 use super::outages::is_drill_cause;
 use super::period::{ReportPeriod, WallTime};
 use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline, TrafficShiftSummary};
@@ -35,6 +36,8 @@ pub struct IncidentReport {
     pub summary: IncidentSummary,
     /// The times for which the logs are missing or incomplete.
     pub gaps: Vec<HistoryGap>,
+    /// The times for which `failures` and `moves` omit a server's records.
+    pub isolations: Vec<IsolatedPeriod>,
     /// The nodes that were down.
     pub failures: Vec<NodeFailure>,
     /// The clients that did not get their preferred cluster.
@@ -214,8 +217,10 @@ impl IncidentReport {
     ) -> IncidentReport {
         let since = WallTime(period.since_ms);
         let until = WallTime(period.until_ms);
-        let timelines: Vec<_> =
+        let mut timelines: Vec<_> =
             logs.iter().map(|log| (&*log.name, ServerTimeline::from_log(log, period))).collect();
+        let isolations = discard_isolated_records(logs, &mut timelines, period);
+
         let unavailable =
             missing.iter().cloned().map(|(server, why)| HistoryGap { server, since, until, why });
         let mut gaps: Vec<HistoryGap> =
@@ -250,6 +255,7 @@ impl IncidentReport {
             summary: IncidentSummary::new(&failures, &moves, &query_weights),
             query_weights,
             gaps,
+            isolations,
             failures,
             moves,
             paths: collect_troubled_paths(&timelines, period),
@@ -298,7 +304,12 @@ fn weigh_servers(
     let default_weight = if rates.iter().any(Option::is_some) { 0.0 } else { 1.0 };
     let weights = rates.into_iter().zip(timelines).map(|(rate, (_, timeline))| ServerQueryWeight {
         weight: rate.unwrap_or(default_weight),
-        gaps: timeline.gaps.iter().map(|gap| (gap.since.0, gap.until.0)).collect(),
+        gaps: timeline
+            .gaps
+            .iter()
+            .map(|gap| (gap.since.0, gap.until.0))
+            .chain(timeline.discarded.iter().copied())
+            .collect(),
     });
     weights.collect()
 }

@@ -54,7 +54,7 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
             builder.format_time(report.until),
             builder.format_zone()
         ),
-        findings: warning.into_iter().collect(),
+        findings: warning.into_iter().chain(builder.describe_isolations()).collect(),
         summary: builder.summary_lines(),
         chart: builder.build_chart(),
         remarks,
@@ -173,6 +173,23 @@ impl ReportSectionBuilder<'_> {
             rows.collect(),
             "",
         )
+    }
+
+    /// Returns one sentence for each server.
+    fn describe_isolations(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for periods in self.report.isolations.chunk_by(|a, b| a.server == b.server) {
+            let times = periods.iter().map(|period| {
+                format!("{} to {}", self.format_time(period.since), self.format_time(period.until))
+            });
+            sentences.push(format!(
+                "{} was isolated or cut off from its fleet ({}), so the failures and moves of that time are those \
+                 that the other nameservers recorded.",
+                periods[0].server,
+                join_truncated(times, MAX_NAMES_PER_CELL)
+            ));
+        }
+        sentences
     }
 
     fn gaps_section(&self) -> ReportSection {

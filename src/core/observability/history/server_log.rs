@@ -162,6 +162,8 @@ pub(super) struct ServerTimeline<'l> {
     /// The incidents of each path, oldest first.
     pub(super) paths: BTreeMap<&'l PathKey, Vec<LoggedInterval<&'l PathIncident>>>,
     pub(super) gaps: Vec<HistoryGap>,
+    /// The start and end of each time whose records were [discarded](super::isolation).
+    pub(super) discarded: Vec<(u64, u64)>,
     last_entry: Option<&'l HistoryEntry>,
 }
 
@@ -175,6 +177,7 @@ impl<'l> ServerTimeline<'l> {
             shifts: BTreeMap::new(),
             paths: BTreeMap::new(),
             gaps: Vec::new(),
+            discarded: Vec::new(),
             last_entry: None,
         };
 

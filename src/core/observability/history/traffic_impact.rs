@@ -50,7 +50,7 @@ impl ShiftPhase {
 pub(super) struct ServerQueryWeight {
     /// The server's mean query rate, or 0 if it recorded none although other servers did.
     pub(super) weight: f64,
-    /// The start and end of each gap in the server's history, in Unix milliseconds.
+    /// The start and end of each gap or discarded time in the server's history, in Unix milliseconds.
     pub(super) gaps: Vec<(u64, u64)>,
 }
 
