@@ -283,12 +283,11 @@ fn incident_reports_tell_a_cluster_without_started_nodes_from_one_that_is_down()
     record(&mut recorded);
     targets.iter().for_each(|target| recorded.sim.bring_down(target));
     record(&mut recorded);
-    let mut report = recorded.build_report();
+    let report = recorded.build_report();
     let flags: Vec<bool> = report.moves.iter().map(|shift| shift.key.scaled_to_zero).collect();
     assert!(flags.starts_with(&[true]) && flags.ends_with(&[false]), "{:#?}", report.moves);
-    report.failures.clear();
-    let summary = build_report_document(&report, 0).summary;
-    assert!(summary[0].1.contains("sin was scaled to zero"), "{summary:?}");
+    let markdown = build_report_document(&report, 0).to_markdown();
+    assert!(markdown.contains("Rerouting started because sin was scaled to zero"), "{markdown}");
 }
 
 #[test]

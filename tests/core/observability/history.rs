@@ -729,12 +729,54 @@ fn summary_describes_the_real_outage_and_not_an_earlier_drill() {
     let real = outage_json(60, 2, Some(90));
     let cause = real["cause"].as_str().unwrap().to_owned();
     let log = server_log("ns1", &[(20, drill), (90, real)]);
-    let summary = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 90)), 0).summary;
-    let expected = format!("({cause}). Separately, a drill simulated the failure of 1 node at 08:00:10.");
+    let document = build_report_document(&IncidentReport::from_logs(&[log], &[], period(0, 90)), 0);
+    let summary = &document.summary;
+    let expected = format!("({cause}). 1 other incident is listed separately.");
     assert!(
         summary[0].1.ends_with(&expected) && summary[1].1.contains(" 08:01:00 to 08:01:30 "),
         "{summary:#?}"
     );
+
+    let expected = ["08:00:10", "10.0 s", "1 node in cluster sin was down (drill: simulated by ana).", "-"];
+    assert_eq!(document.sections[0].rows[0].cells, expected);
+}
+
+#[test]
+fn node_that_has_long_been_down_is_not_part_of_a_later_outage_but_a_flap_is() {
+    let mut old = outage_json(10, 2, None);
+    old["node"] = "sin-2".into();
+    let mut entries = vec![
+        (12, old),
+        (320, outage_json(300, 2, Some(320))),
+        (302, move_json(("sin", "fra"), 302, 302, 0.3)),
+        (320, move_json(("sin", "fra"), 302, 320, 0.0)),
+        (370, outage_json(360, 2, Some(370))),
+    ];
+    entries.extend((0..=50).map(|index| (index * 10, event_json("alive"))));
+    entries.sort_by_key(|(at_secs, _)| *at_secs);
+
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 500));
+    let summary = &report.summary;
+    let span = [summary.since, summary.until].map(|time| (time.unwrap().0 - START_MS) / 1000);
+    assert_eq!((span, summary.nodes, summary.ended), ([300, 370], 1, true));
+    assert!(matches!(&report.other_incidents[..], [only] if !only.ended), "{report:#?}");
+}
+
+#[test]
+fn summary_describes_production_and_not_a_simultaneous_staging_outage() {
+    let mut staging = move_json(("stg", "stg"), 10, 10, 1.0);
+    staging["services"] = json!(["staging.live.example.com."]);
+    staging["gets"] = json!("dead nodes");
+    staging["noncritical"] = json!(true);
+    let entries = [
+        (10, staging),
+        (12, move_json(("sin", "fra"), 12, 12, 0.25)),
+        (20, move_json(("sin", "fra"), 12, 20, 0.0)),
+        (20, outage_json(10, 2, Some(20))),
+    ];
+
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 20));
+    assert!((report.summary.traffic.peak_share - 0.25).abs() < 1e-6 && report.summary.ended, "{report:#?}");
 }
 
 #[test]

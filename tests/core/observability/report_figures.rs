@@ -3,6 +3,8 @@
 //! The expected figures come from response packets, the nodes' health status and the constants below. They
 //! use nothing from the history or from the impact analysis.
 
+mod incidents;
+
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
@@ -294,12 +296,20 @@ impl<'d> ObservedServer<'d> {
         report
     }
 
-    /// Asserts that the report's affected share of traffic is right in every second, as are its totals.
+    /// Asserts that the affected shares of the report's incidents add up in every second. If only one incident has
+    /// any, also checks its totals.
     fn verify_summary(&self, report: &IncidentReport, context: &str) {
-        let traffic = &report.summary.traffic;
+        let incidents = std::iter::once(&report.summary).chain(&report.other_incidents);
+        let impacts: Vec<_> = incidents
+            .map(|incident| &incident.traffic)
+            .filter(|traffic| !traffic.timeline.is_empty())
+            .collect();
         let has_moves = self.seconds.iter().any(|second| !second.moves.is_empty());
         let has_queries = self.query_rates.is_some() && has_moves;
-        assert_eq!(traffic.basis == ClusterShareBasis::Queries, has_queries, "{context}");
+        for traffic in &impacts {
+            assert_eq!(traffic.basis == ClusterShareBasis::Queries, has_queries, "{context}");
+        }
+
         let (mut affected, mut failed) = (Vec::<f64>::new(), Vec::<f64>::new());
         for (index, second) in self.seconds.iter().enumerate() {
             let sum = |include: fn(&str) -> bool| -> f64 {
@@ -307,12 +317,18 @@ impl<'d> ObservedServer<'d> {
                 moves.map(|(_, shares)| shares[usize::from(has_queries)]).sum()
             };
             let expected = [sum(|_| true), sum(|gets| gets != "answered")];
-            let point = traffic.timeline.iter().rfind(|point| point.at.0 <= to_unix_ms(index));
-            let reported = point.map_or([0.0; 2], |point| [point.affected_share, point.failed_share]);
+            let points = impacts
+                .iter()
+                .filter_map(|traffic| traffic.timeline.iter().rfind(|point| point.at.0 <= to_unix_ms(index)));
+            let reported = points.fold([0.0_f64; 2], |sums, point| {
+                [sums[0] + point.affected_share, sums[1] + point.failed_share]
+            });
             assert_close(&reported, &expected, || format!("{context}, second {index}: {second:?}"));
             affected.extend((expected[0] > 0.0).then_some(expected[0]));
             failed.extend((expected[1] > 0.0).then_some(expected[1]));
         }
+
+        let [traffic] = impacts[..] else { return };
         let peak = |shares: &[f64]| shares.iter().copied().fold(0.0, f64::max);
         let at_peak = affected.iter().filter(|share| **share > peak(&affected) * 0.995).count();
         let mean = affected.iter().sum::<f64>() / affected.len().max(1) as f64;

@@ -241,6 +241,9 @@ pub struct TrafficShiftKey {
     /// separate field because earlier releases cannot read a new value of `why`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scaled_to_zero: bool,
+    /// Whether all of the services have `critical = false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub noncritical: bool,
     /// The cluster that the clients get, or `None` if they get no address.
     pub to: Option<String>,
     /// What the clients get: `answered`, `dead nodes`, `nodata` (only the other address family works) or

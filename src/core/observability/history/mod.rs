@@ -5,7 +5,7 @@
 //!                        v
 //! snapshots --> outages, traffic_shifts, path_incidents --\
 //! events, changes, notifications -------------------------> entry: log lines --> server_log: one server's timeline for a period
-//!     --> report: the merged timelines of a fleet, with their traffic_impact and summary
+//!     --> isolation --> report: the merged timelines of a fleet --> incidents, each with its traffic_impact and summary
 //!     --> report_text --> document --> Markdown, HTML
 //! ```
 //!
@@ -29,6 +29,7 @@
 pub mod activity;
 pub mod document;
 pub mod entry;
+mod incidents;
 pub mod isolation;
 pub mod outages;
 pub mod path_incidents;

@@ -9,11 +9,12 @@ use super::entry::{
     AlertRecord, AuditSummary, DeliveryOutcome, DeliveryRecord, HistoryEvent, PathIncident, TargetOutage,
     TrafficShiftKey,
 };
+use super::incidents::find_incidents;
 use super::isolation::{IsolatedPeriod, discard_isolated_records};
 use super::outages::is_drill_cause;
 use super::period::{ReportPeriod, WallTime};
 use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline, TrafficShiftSummary};
-use super::summary::IncidentSummary;
+use super::summary::{IncidentSummary, summarize_incidents};
 use super::traffic_impact::{
     PhasedShift, ServerQueryWeight, ShiftPhase, TrafficImpact, mean_added_ms, mean_countries,
 };
@@ -33,7 +34,10 @@ pub struct IncidentReport {
     pub until: WallTime,
     /// The servers whose logs were read.
     pub servers: Vec<String>,
+    /// The most severe incident.
     pub summary: IncidentSummary,
+    /// In time order.
+    pub other_incidents: Vec<IncidentSummary>,
     /// The times for which the logs are missing or incomplete.
     pub gaps: Vec<HistoryGap>,
     /// The times for which `failures` and `moves` omit a server's records.
@@ -248,11 +252,15 @@ impl IncidentReport {
         let query_weights = weigh_servers(logs, &timelines, period);
         let failures = collect_node_failures(&timelines, period);
         let moves = collect_traffic_shifts(&timelines, &query_weights, period);
+        let incidents = find_incidents(&failures, &moves, &gaps);
+        let (summary, other_incidents) = summarize_incidents(incidents, &failures, &moves, &query_weights);
+
         IncidentReport {
             since,
             until,
             servers: logs.iter().map(|log| log.name.clone()).collect(),
-            summary: IncidentSummary::new(&failures, &moves, &query_weights),
+            summary,
+            other_incidents,
             query_weights,
             gaps,
             isolations,
@@ -287,9 +295,12 @@ impl IncidentReport {
         }
     }
 
-    /// Returns the failures other than those of [optional](NodeFailure::optional) checks.
-    pub(super) fn decisive_failures(&self) -> impl Iterator<Item = &NodeFailure> {
-        self.failures.iter().filter(|failure| !failure.optional)
+    pub(super) fn failures_of(&self, summary: &IncidentSummary) -> Vec<&NodeFailure> {
+        summary.incident.failures.iter().map(|index| &self.failures[*index]).collect()
+    }
+
+    pub(super) fn moves_of(&self, summary: &IncidentSummary) -> Vec<&TrafficShift> {
+        summary.incident.shifts.iter().map(|index| &self.moves[*index]).collect()
     }
 }
 

@@ -35,7 +35,12 @@ pub fn build_report_document(report: &IncidentReport, utc_offset_secs: i64) -> R
     // One paragraph replaces the empty sections. The summary covers those that are not in `activity`.
     let empty = activity.iter().filter(|section| section.rows.is_empty());
     let remarks = empty.flat_map(|section| section.remarks.clone()).collect();
-    let incident = [builder.failures_section(), builder.traffic_shifts_section(), builder.paths_section()];
+    let incident = [
+        builder.other_incidents_section(),
+        builder.failures_section(),
+        builder.traffic_shifts_section(),
+        builder.paths_section(),
+    ];
     let sections = incident.into_iter().chain(activity).chain([builder.gaps_section()]);
 
     // The summary is valid only outside the gaps.

@@ -353,6 +353,7 @@ fn traffic_shift_key(
         from: name(displaced.from),
         why: displaced.reason,
         scaled_to_zero: displaced.is_scaled_to_zero,
+        noncritical: !snapshot.plan.is_critical_route(&audience.route),
         to: displaced.to.map(name),
         gets: displaced.outcome.into(),
         idle,

@@ -108,7 +108,7 @@ impl ReportSectionBuilder<'_> {
     /// too many, the last share one.
     fn cluster_lanes(&self, range: ChartTimeRange) -> Vec<ReportChartLane> {
         let mut by_cluster: BTreeMap<&str, Vec<&NodeFailure>> = BTreeMap::new();
-        for failure in self.report.decisive_failures() {
+        for failure in self.report.failures_of(&self.report.summary) {
             by_cluster.entry(&failure.cluster).or_default().push(failure);
         }
         let mut clusters: Vec<(String, Vec<&NodeFailure>)> =

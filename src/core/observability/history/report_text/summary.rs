@@ -1,4 +1,4 @@
-//! The five lines at the top of an incident report.
+//! The five lines about the most severe incident at the top of a report, and the table of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,14 @@ use super::{
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
-use crate::observability::history::outages::is_drill_cause;
-use crate::observability::history::report::NodeFailure;
-use crate::observability::history::summary::have_nodes_recovered;
+use crate::observability::history::document::ReportSection;
+use crate::observability::history::report::{IncidentReport, NodeFailure};
+use crate::observability::history::summary::IncidentSummary;
 
 impl ReportSectionBuilder<'_> {
     pub(super) fn summary_lines(&self) -> Vec<(&'static str, String)> {
         vec![
-            ("Failure", self.describe_failure()),
+            ("Failure", self.describe_main_incident()),
             ("Time", self.describe_time()),
             ("Time to detect", self.describe_detection()),
             ("Time to fail over", self.describe_failover()),
@@ -23,65 +23,91 @@ impl ReportSectionBuilder<'_> {
         ]
     }
 
-    /// Separates the drills from the failures that the summary describes, unless there were only drills.
-    fn split_drills(&self) -> (Vec<&NodeFailure>, Vec<&NodeFailure>) {
-        let (drills, real): (Vec<_>, Vec<_>) =
-            self.report.decisive_failures().partition(|failure| is_drill_cause(&failure.cause));
-        if real.is_empty() { (real, drills) } else { (drills, real) }
+    pub(super) fn other_incidents_section(&self) -> ReportSection {
+        let mut rows = Vec::new();
+        for summary in &self.report.other_incidents {
+            let Some((since, until)) = summary.since.zip(summary.until) else { continue };
+            let traffic = &summary.traffic;
+            let cells = vec![
+                format_interval_length(since, until, summary.ended),
+                self.describe_cause(summary),
+                if traffic.timeline.is_empty() {
+                    "-".into()
+                } else {
+                    format_share(traffic.peak_share, traffic.basis)
+                },
+            ];
+
+            let failure_servers =
+                self.report.failures_of(summary).into_iter().flat_map(|failure| &failure.servers);
+            let move_servers = self.report.moves_of(summary).into_iter().flat_map(|shift| &shift.servers);
+            rows.push(self.build_row(
+                since,
+                cells,
+                failure_servers.chain(move_servers),
+                traffic.failed_s > 0.0,
+            ));
+        }
+        self.build_section("Other incidents", &["Duration", "Description", "Peak share"], rows, "")
     }
 
-    fn describe_failure(&self) -> String {
-        let (drills, failures) = self.split_drills();
-        let count_nodes = |failures: &[&NodeFailure]| {
-            failures.iter().map(|failure| failure.machine()).collect::<BTreeSet<_>>().len()
+    fn describe_main_incident(&self) -> String {
+        let IncidentReport { summary, other_incidents, .. } = self.report;
+        let mut sentences = Vec::new();
+        if summary.nodes == 0 && other_incidents.iter().all(|other| other.nodes == 0) {
+            sentences.push("No nodes were down.".to_owned());
+        }
+        if summary.since.is_some() {
+            sentences.push(self.describe_cause(summary));
+        }
+        if !other_incidents.is_empty() {
+            let verb = if other_incidents.len() == 1 { "is" } else { "are" };
+            sentences.push(format!(
+                "{} {verb} listed separately.",
+                format_count(other_incidents.len(), "other incident")
+            ));
+        }
+        sentences.join(" ")
+    }
+
+    fn describe_cause(&self, summary: &IncidentSummary) -> String {
+        let failures = self.report.failures_of(summary);
+        let Some(first) = failures.first() else {
+            let moves = self.report.moves_of(summary);
+            let cause = moves.first().map(|first| describe_shift_cause(&first.key)).unwrap_or_default();
+            return format!("Rerouting started because {cause}.");
         };
 
-        match (failures.first(), self.report.moves.first()) {
-            (Some(first), _) => {
-                let causes: BTreeSet<&str> = failures.iter().map(|failure| &*failure.cause).collect();
-                let others = if causes.len() > 1 { ", among other errors" } else { "" };
-                let nodes = format_count(count_nodes(&failures), "node");
-                let cause = &first.cause;
-                let verb = if count_nodes(&failures) == 1 { "was" } else { "were" };
-                let keys = name_affected_sites(&failures);
-                let count = keys.len();
-                let clusters = format_name_list(keys);
-                let failure = match (self.describe_failed_clusters(), count) {
-                    (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause}{others})."),
-                    (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause}{others})."),
-                    (failed, count) => format!(
-                        "{}{nodes} in {count} clusters were down ({clusters}). The first failure was in {} ({cause}).",
-                        failed.map(|failed| failed + ". In total, ").unwrap_or_default(),
-                        first.cluster
-                    ),
-                };
-                let drill = drills.first().map(|drill| {
-                    let nodes = format_count(count_nodes(&drills), "node");
-                    format!(
-                        " Separately, a drill simulated the failure of {nodes} at {}.",
-                        self.format_time(drill.since)
-                    )
-                });
-                failure + &drill.unwrap_or_default()
-            }
-            (None, Some(first)) => {
-                format!("No nodes were down. Rerouting started because {}.", describe_shift_cause(&first.key))
-            }
-            (None, None) => "No nodes were down.".into(),
+        let cause = &first.cause;
+        let others =
+            if failures.iter().any(|failure| failure.cause != *cause) { ", among other errors" } else { "" };
+        let nodes = format_count(summary.nodes, "node");
+        let verb = if summary.nodes == 1 { "was" } else { "were" };
+        let keys = name_affected_sites(&failures);
+        let count = keys.len();
+        let clusters = format_name_list(keys);
+        match (self.describe_failed_clusters(summary), count) {
+            (Some(failed), 1) => format!("{failed}: {nodes} failed ({cause}{others})."),
+            (None, 1) => format!("{nodes} in cluster {clusters} {verb} down ({cause}{others})."),
+            (failed, count) => format!(
+                "{}{nodes} in {count} clusters were down ({clusters}). The first failure was in {} ({cause}).",
+                failed.map(|failed| failed + ". In total, ").unwrap_or_default(),
+                first.cluster
+            ),
         }
     }
 
     /// Names the clusters whose clients had to leave because all nodes were down, if there are any.
-    fn describe_failed_clusters(&self) -> Option<String> {
+    fn describe_failed_clusters(&self, summary: &IncidentSummary) -> Option<String> {
         let mut types: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for key in self.report.moves.iter().map(|shift| &shift.key) {
-            let has_failures = self.report.summary.clusters.contains(&key.from);
+        for key in self.report.moves_of(summary).into_iter().map(|shift| &shift.key) {
+            let has_failures = summary.clusters.contains(&key.from);
             if key.why == DisplacementReason::Down && !key.scaled_to_zero && has_failures {
                 types.entry(&key.from).or_default().insert(&key.rtype);
             }
         }
 
-        let failures = self.report.failures.iter();
+        let failures = self.report.failures_of(summary).into_iter();
         let sites: BTreeMap<&str, &str> =
             failures.map(|failure| (&*failure.cluster, failure.site_key())).collect();
         let mut parts_by_site: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -115,21 +141,12 @@ impl ReportSectionBuilder<'_> {
                 if self.report.paths.is_empty() { "incident" } else { "incident of a node or cluster" };
             return format!("No {subject} was recorded in this period.");
         };
-        let (drills, failures) = self.split_drills();
-        let since = failures.first().filter(|_| !drills.is_empty()).map_or(since, |first| first.since);
-        let (until, has_ended) =
-            match drills.iter().any(|drill| failures.iter().all(|failure| failure.until < drill.since)) {
-                true => (
-                    failures.iter().map(|failure| failure.until).max().unwrap_or(until),
-                    have_nodes_recovered(failures.iter().copied()),
-                ),
-                false => (until, summary.ended),
-            };
+
         let start = self.format_date_time(since);
         let end = self.format_time(until);
         let zone = self.format_zone();
-        let length = format_interval_length(since, until, has_ended);
-        match has_ended {
+        let length = format_interval_length(since, until, summary.ended);
+        match summary.ended {
             true => format!("{start} to {end} {zone} ({length})."),
             false => format!("Started at {start} {zone}, and no full recovery is recorded ({length})."),
         }
@@ -140,15 +157,16 @@ impl ReportSectionBuilder<'_> {
             Some(seconds) => {
                 format!("Failed nodes were marked down within {seconds:.1} s of their first failed probe.")
             }
-            None if self.report.decisive_failures().next().is_none() => "Not applicable.".into(),
+            None if self.report.summary.nodes == 0 => "Not applicable.".into(),
             None => "Not measured.".into(),
         }
     }
 
     fn describe_failover(&self) -> String {
+        let failures = self.report.failures_of(&self.report.summary);
         let count_nodes = |predicate: fn(&NodeFailure) -> bool| {
-            let failures = self.report.failures.iter().filter(|failure| predicate(failure));
-            failures.map(NodeFailure::machine).collect::<BTreeSet<_>>().len()
+            let matching = failures.iter().copied().filter(|failure| predicate(failure));
+            matching.map(NodeFailure::machine).collect::<BTreeSet<_>>().len()
         };
         let late = count_nodes(|failure| failure.late);
         let stayed = count_nodes(|failure| failure.stayed);
@@ -166,7 +184,7 @@ impl ReportSectionBuilder<'_> {
                 .then(|| format!("{} remained in rotation while down.", format_count(stayed, "node"))),
         ];
         let sentences: Vec<String> = sentences.into_iter().flatten().collect();
-        match (sentences.is_empty(), self.report.decisive_failures().next().is_none()) {
+        match (sentences.is_empty(), failures.is_empty()) {
             (true, true) => "Not applicable.".into(),
             (true, false) => "Not measured.".into(),
             (false, _) => sentences.join(" "),
@@ -185,7 +203,9 @@ impl ReportSectionBuilder<'_> {
     fn describe_traffic(&self) -> String {
         let traffic = &self.report.summary.traffic;
         if traffic.timeline.is_empty() {
-            return if self.report.paths.is_empty() {
+            return if !self.report.other_incidents.is_empty() {
+                "This incident rerouted no clients to another cluster.".into()
+            } else if self.report.paths.is_empty() {
                 "No clients were rerouted to another cluster.".into()
             } else {
                 "No failure, override or load rerouted clients.".into()
