@@ -1,7 +1,8 @@
 //! Limits for how many slots a cluster is an additional address in answers with `spread_answers`.
 //!
 //! Those addresses get as many clients as the first, but the plan knows only the first. So the limit follows the reports:
-//! it falls as fast as [relief](super::relief) moves slots, and grows slowly below the low watermark.
+//! it falls at least as fast as [relief](super::relief) moves slots, and grows slowly below the low watermark. It also
+//! weighs the cluster among the [second choices](super::second_choice) that fit nowhere.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use super::input::ClusterCapacity;
 use super::settings::BalanceConfig;
 use crate::steering::slots::SLOTS;
 
-/// The relative growth of a limit. Reports show the effect of a step before the cluster is full again.
-const GROWTH_PER_SEC: f64 = 0.02;
+/// The relative growth of a limit, and its least fall. Reports show the effect of a step before the cluster is full again.
+const CHANGE_PER_SEC: f64 = 0.02;
 /// The least growth, in slots.
 const MIN_GROWTH_PER_SEC: f64 = 0.05;
 
@@ -29,11 +30,14 @@ impl SpreadLimit {
         severity: f64,
         elapsed: Duration,
     ) {
-        if cluster.reports_at_least(config.watermarks.low(), config.report_expiry) {
-            self.0 *= 1.0 - severity / 2.0;
-        } else {
-            let growth = (GROWTH_PER_SEC * self.0).max(MIN_GROWTH_PER_SEC) * elapsed.as_secs_f64();
+        let BalanceConfig { watermarks, report_expiry, .. } = *config;
+        let gradual_change = CHANGE_PER_SEC * elapsed.as_secs_f64();
+        if cluster.node_load(report_expiry).is_none() || cluster.is_below(watermarks.low(), report_expiry) {
+            let growth = (gradual_change * self.0).max(MIN_GROWTH_PER_SEC * elapsed.as_secs_f64());
             self.0 = (self.0 + growth).min(SLOTS.into());
+        } else if !cluster.is_below(watermarks.full(), report_expiry) {
+            // The severity is 0.0 if most of the excess is on one node.
+            self.0 *= (1.0 - severity / 2.0).min(1.0 / (1.0 + gradual_change));
         }
     }
 

@@ -20,6 +20,8 @@ const INCIDENTS: usize = 3;
 const SETTLING_SECS: u32 = 60;
 const CHECKED_SECS: u32 = 60;
 const CHECK_INTERVAL_SECS: u32 = 6;
+/// A rule's clients return to an idle cluster, and `spread_answers` overloads a cluster with uneven nodes (twice).
+const PAST_FAILURES: [u64; 3] = [166, 198, 256];
 
 #[derive(Clone, Copy, Debug)]
 enum Incident {
@@ -205,7 +207,8 @@ fn viewers_get_spare_capacity_and_rules_hold_in_any_combination() {
     let count = env_number("STEERDNS_SEEDS", quick_or_full(12, 60));
 
     let mut failures = Vec::new();
-    for seed in first..first + count {
+    let past_failures = if count > 1 { &PAST_FAILURES[..] } else { &[] };
+    for seed in (first..first + count).chain(past_failures.iter().copied()) {
         let violations = run_seed(seed, count == 1).into_iter();
         failures.extend(violations.map(|(invariant, text)| format!("seed {seed}: {invariant:?}: {text}")));
     }
