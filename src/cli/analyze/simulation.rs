@@ -145,10 +145,14 @@ impl FailureSimulator<'_> {
     /// rebalanced.
     pub(crate) fn compute_impact(&self, kill: &[NodeSelector]) -> ImpactReport {
         let SimulationBaseline { snapshot: before, down, now, .. } = self.baseline;
-        let after = self.snapshot_after_failure(kill);
+        let mut after = self.snapshot_after_failure(kill);
         let equilibrium = self.equilibrium.get_or_init(|| SimulatedBalancer::new(self.stage, before, *now));
         let rebalanced =
             equilibrium.as_ref().map(|equilibrium| equilibrium.rebalance_snapshot(self.stage, &after));
+        if let Some(rebalanced) = &rebalanced {
+            after.assume_reserves_of(rebalanced);
+        }
+
         let mut impact = self.stage.compute_impact(&after, rebalanced.as_ref());
         if let Some(load_note) = describe_load_reporting(&before.plan) {
             impact.demand = format!("{}; {load_note}", impact.demand);

@@ -35,12 +35,12 @@ use crate::steering::balance::input::{BalanceInput, ClusterCapacity, RANKS_MAX, 
 use crate::steering::balance::output::{
     BalanceRole, BalanceSummary, ClusterBalance, StartRanks, share_if_modified,
 };
-use crate::steering::balance::second_choice::SecondChoices;
 use crate::steering::balance::settings::BalanceConfig;
 use crate::steering::client_classes::RankedList;
 use crate::steering::failover_load::NOTICEABLE_SHARE;
 use crate::steering::rerank::{
-    PathPenalty, RankAdjustments, RerankedGroup, RerankedList, rerank, sort_slots_by_rank,
+    PathPenalty, RankAdjustments, RerankedGroup, RerankedList, SecondChoicesByList, rerank,
+    sort_slots_by_rank,
 };
 use crate::steering::reserve::ReserveLevel;
 use crate::steering::rules::Policy;
@@ -55,8 +55,6 @@ pub struct Reranker {
     last_step: Option<Instant>,
     capacity_tracker: CapacityTracker,
     reserve_tracker: ReserveTracker,
-    /// By group and list.
-    second_choices: Vec<Vec<Option<Arc<SecondChoices>>>>,
     /// Predictions do not cover backup names, and so need no second choices.
     is_prediction: bool,
     overload_tracker: OverloadTracker,
@@ -240,7 +238,7 @@ impl Reranker {
             reranking.vantage_penalties = Vec::new();
         }
 
-        let summary = balance.unwrap_or_default();
+        let (summary, second_choices) = balance.unwrap_or_default();
         let shares = plan.inventory.clusters.iter().zip(summary.shed_shares);
         let shed_shares =
             shares.filter_map(|(cluster, share)| Some((Arc::clone(&cluster.key), share?))).collect();
@@ -252,7 +250,7 @@ impl Reranker {
             cluster_balances: summary.clusters,
             shortage: summary.shortage,
             open_reserves: self.reserve_tracker.open_reserves(),
-            second_choices: std::mem::take(&mut self.second_choices),
+            second_choices,
             spread_limits: if is_spread_limited { summary.spread_limits } else { Vec::new() },
             shed_shares,
             overloads: overloads.clusters,
@@ -313,7 +311,7 @@ impl Reranker {
         reports: &NodeReports<'_>,
         elapsed: Duration,
         now: Instant,
-    ) -> Option<BalanceSummary> {
+    ) -> Option<(BalanceSummary, SecondChoicesByList)> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
 
@@ -386,10 +384,8 @@ impl Reranker {
             summary.discard_shortage();
         }
 
-        if !self.is_prediction {
-            self.second_choices = split_by_group(plan, balancer.choose_seconds(&input, elapsed));
-        }
-        Some(summary)
+        let rows = if self.is_prediction { &[] } else { balancer.choose_seconds(&input, elapsed) };
+        Some((summary, split_by_group(plan, rows)))
     }
 
     /// Combines the `penalized` lists with the balancer's choice of the cluster that clients try first.

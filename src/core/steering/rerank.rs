@@ -163,8 +163,7 @@ pub struct RankAdjustments {
     /// The demand that no cluster can carry, in capacity units.
     pub shortage: f64,
     pub open_reserves: OpenReserves,
-    /// By group and list. Empty without load reports.
-    pub second_choices: Vec<Vec<Option<Arc<SecondChoices>>>>,
+    pub second_choices: SecondChoicesByList,
     /// By cluster, for how many slots it may be an additional address of `spread_answers`. Empty if none is limited.
     pub spread_limits: Vec<u8>,
     /// The clusters that shed clients, by key.
@@ -182,6 +181,9 @@ pub struct RankAdjustments {
     /// By cluster key.
     pub missing_loads: BTreeMap<Arc<str>, MissingLoad>,
 }
+
+/// By group and list. Empty without load reports.
+pub type SecondChoicesByList = Vec<Vec<Option<Arc<SecondChoices>>>>;
 
 /// Node keys by cluster key. No set is empty.
 pub type OmittedNodes = BTreeMap<Arc<str>, BTreeSet<Arc<str>>>;

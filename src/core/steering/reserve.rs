@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::slots::SLOTS;
 
 /// Which reserves of a cluster are open. Each level includes those before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ReserveLevel {
     #[default]
     Closed,
@@ -27,7 +30,7 @@ impl ReserveLevel {
         [ReserveLevel::Closed, ReserveLevel::SlowStart, ReserveLevel::BelowMinNodes, ReserveLevel::HoldDown];
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenReserve {
     pub level: ReserveLevel,
     /// The least number of slots that a slow start or the client limit allows. A cold cache may fail although it reports a

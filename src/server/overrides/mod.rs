@@ -344,9 +344,10 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
         estimate_failover(before, after);
 
     let format_cluster = |destination: &ClusterEstimate, share: Option<String>| {
-        let utilization = destination
-            .utilization
-            .map(|utilization| format!("projected utilization {:.0}%", utilization * 100.0));
+        let utilization = destination.utilization.map(|utilization| {
+            let caveat = if utilization > 1.0 { " before load shedding" } else { "" };
+            format!("projected utilization {:.0}%{caveat}", utilization * 100.0)
+        });
         let details: Vec<String> = share.into_iter().chain(utilization).collect();
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
         format!("{}{details}", inventory.cluster(destination.cluster).key)
@@ -367,15 +368,18 @@ fn describe_traffic_shift(movers: &str, before: &Snapshot, after: &Snapshot) -> 
         entries.join(", ")
     };
 
-    match (&other_clusters[..], &same_clusters[..]) {
-        ([], []) => String::new(),
-        ([], same_clusters) => {
-            format!("\n{movers} move to the remaining nodes of {}", format_destinations(same_clusters, false))
-        }
-        (other_clusters, _) => {
-            format!("\n{movers} move to {}", format_destinations(other_clusters, other_clusters.len() > 1))
-        }
+    let mut destinations = Vec::new();
+    if !other_clusters.is_empty() {
+        destinations.push(format_destinations(&other_clusters, other_clusters.len() > 1));
     }
+    if !same_clusters.is_empty() {
+        destinations.push(format!("the remaining nodes of {}", format_destinations(&same_clusters, false)));
+    }
+
+    if destinations.is_empty() {
+        return String::new();
+    }
+    format!("\n{movers} move to {}", destinations.join(", and to "))
 }
 
 /// Returns a warning if some clients of a service that stays up lose the last cluster that their rule allows.

@@ -16,7 +16,7 @@ use crate::topology::cluster::{Cluster, ClusterId};
 pub struct FailoverEstimate {
     /// Other clusters that take over clients, largest share first.
     pub takeovers: Vec<ClusterEstimate>,
-    /// Clusters that stay in rotation with fewer nodes.
+    /// Clusters that keep some of their clients with fewer nodes.
     pub degraded: Vec<ClusterEstimate>,
     /// All clients that get other nodes, by their old and new cluster.
     pub moves: Vec<EstimatedMove>,
@@ -128,20 +128,22 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         incoming.into_iter().filter(|(_, incoming)| incoming.0 > 0.0).map(to_estimate).collect();
     takeovers.sort_by(|a, b| b.share.total_cmp(&a.share));
 
-    let degraded = plan.inventory.ids().filter_map(|id| {
-        let index = usize::from(id.0);
-        let (cluster, [old, new]) =
-            (plan.inventory.cluster(id), [before, after].map(|snapshot| &*snapshot.pools[index]));
-        let [old, new] = [old, new].map(|pools| weight_in_rotation(cluster, pools));
-        let utilization =
-            load(id).map(|load| load.peak_load() / load.capacity * f64::from(old) / f64::from(new));
-        (cluster_clients[index] > 0.0 && 0 < new && new < old).then_some(ClusterEstimate {
-            cluster: id,
-            share: 0.0,
-            utilization,
-        })
-    });
-    FailoverEstimate { degraded: degraded.collect(), takeovers, moves: collect_moves(&totals, before, after) }
+    let mut degraded = Vec::new();
+    for id in plan.inventory.ids() {
+        let cluster = plan.inventory.cluster(id);
+        let old_weight = weight_in_rotation(cluster, &before.pools[id]);
+        let new_weight = weight_in_rotation(cluster, &after.pools[id]);
+        let staying = totals[&(Some(id), Some(id))].demand;
+        if staying <= 0.0 || new_weight == 0 || new_weight >= old_weight {
+            continue;
+        }
+
+        let growth =
+            staying / cluster_clients[usize::from(id.0)] * f64::from(old_weight) / f64::from(new_weight);
+        let utilization = load(id).map(|load| load.peak_load() / load.capacity * growth);
+        degraded.push(ClusterEstimate { cluster: id, share: 0.0, utilization });
+    }
+    FailoverEstimate { degraded, takeovers, moves: collect_moves(&totals, before, after) }
 }
 
 /// Clients that keep their cluster count as moving between its nodes, in proportion to the node weight that

@@ -21,6 +21,7 @@ use crate::health::scheduler::IsolationLevel;
 use crate::health::state_table::transfer::{LiveTargetHealth, millis_between};
 use crate::steering::admission::{PoolAdmission, SlotBounds};
 use crate::steering::rerank::OmittedNodes;
+use crate::steering::reserve::OpenReserves;
 use crate::topology::cluster::{IpFamily, OverrideKind};
 use crate::topology::membership::Memberships;
 
@@ -40,6 +41,7 @@ pub struct LiveState {
     pub admissions: Vec<LiveAdmission>,
     /// The full nodes that get no new clients, by cluster.
     pub full_nodes: OmittedNodes,
+    pub open_reserves: OpenReserves,
     /// The nodes of every cluster that has an inventory.
     pub inventories: Memberships,
     /// For IPv4 and IPv6, whether the server may have lost its own connectivity.
@@ -171,6 +173,7 @@ impl Publisher {
             failbacks: failbacks.collect(),
             admissions: admissions.collect(),
             full_nodes: self.reranking.omitted_nodes.clone(),
+            open_reserves: self.reranking.open_reserves.clone(),
             inventories,
             isolated: self.isolated_families(),
             omitted: OmittedState {
@@ -197,7 +200,9 @@ impl Publisher {
         let unmatched =
             publisher.health.import_health(&state.targets, &publisher.plan.settings.vantages, now);
         publisher.has_imported_health = true;
-        Arc::make_mut(&mut publisher.reranking).omitted_nodes = state.full_nodes.clone();
+        let reranking = Arc::make_mut(&mut publisher.reranking);
+        reranking.omitted_nodes = state.full_nodes.clone();
+        reranking.open_reserves = state.open_reserves.clone();
         publisher.warmup_deadline = None;
         publisher.isolation.levels = state
             .isolated

@@ -3,13 +3,16 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::{group_lists, group_policy};
 use crate::authority::plan::{Plan, ServiceGroup};
 use crate::steering::balance::output::{BalanceRole, ClusterBalance, StartRanks, share_if_modified};
 use crate::steering::client_classes::RankedList;
 use crate::steering::node_assignment::AnswerSize;
-use crate::steering::rerank::{RankAdjustments, RerankedGroup, RerankedList, rerank, sort_slots_by_rank};
+use crate::steering::rerank::{
+    RankAdjustments, RerankedGroup, RerankedList, SecondChoicesByList, rerank, sort_slots_by_rank,
+};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -200,6 +203,8 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         cluster_balances: shares,
         shortage: short,
         open_reserves: reranking.open_reserves.clone(),
+        second_choices: remap.remap_second_choices(reranking, new),
+        spread_limits: remap.remap_spread_limits(&reranking.spread_limits),
         shed_shares: reranking.shed_shares.clone(),
         overloads: reranking.overloads.clone(),
         full_nodes: reranking.full_nodes.clone(),
@@ -238,6 +243,36 @@ impl PlanRemap {
         let mut row: StartRanks = [home; SLOTS as usize];
         row.iter_mut().enumerate().for_each(|(index, rank)| *rank = slot(index).unwrap_or(home));
         row
+    }
+
+    /// A list loses its second choices if it no longer has all of those clusters.
+    fn remap_second_choices(&self, old: &RankAdjustments, new: &Plan) -> SecondChoicesByList {
+        if old.second_choices.is_empty() {
+            return Vec::new();
+        }
+
+        let mut groups = Vec::new();
+        for (index, group) in new.steering_groups().iter().enumerate() {
+            let old_rows = self.groups[index].and_then(|old_index| old.second_choices.get(old_index));
+            let rows = group_lists(new, group).iter().zip(&*self.lists[index]).map(|(list, old_index)| {
+                let mut choices = **old_rows?.get((*old_index)?)?.as_ref()?;
+                let reachable = &list.clusters[..list.reachable_len()];
+                for choice in &mut choices {
+                    *choice =
+                        *reachable.iter().find(|id| self.clusters[usize::from(id.0)] == Some(*choice))?;
+                }
+                Some(Arc::new(choices))
+            });
+            groups.push(rows.collect());
+        }
+        groups
+    }
+
+    fn remap_spread_limits(&self, limits: &[u8]) -> Vec<u8> {
+        if limits.is_empty() {
+            return Vec::new();
+        }
+        self.clusters.iter().map(|old| old.map_or(SLOTS, |id| limits[usize::from(id.0)])).collect()
     }
 
     /// New clusters start with no demand.

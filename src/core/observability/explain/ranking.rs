@@ -253,6 +253,9 @@ pub(super) fn explain_ranked_list(
         if uses_table && row.is_none_or(RttRow::is_estimate) {
             why.push("estimated RTT".into());
         }
+        if snapshot.rank_adjustments.open_reserves.contains_key(&cluster.key) {
+            why.push("uses its reserve because the other clusters are full".into());
+        }
 
         let pool = service.cluster_state(pools, *id);
         let nodes = explain_nodes(service, *id, now);

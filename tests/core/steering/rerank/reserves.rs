@@ -2,7 +2,9 @@
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::estimate::estimate_failover;
+use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::rerank::quality_moves::{QualityEvent, QualityMoveTracker};
+use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::steering::reserve::ReserveLevel;
 
 use super::*;
@@ -58,6 +60,21 @@ fn cluster_below_min_nodes_gets_clients_only_while_they_fit_nowhere_else() {
     assert!(sin_reserve(&sim).is_some(), "held");
     run(&mut sim, &mut reranker, [0.1; 4], 30);
     assert_eq!((sin_reserve(&sim), count_by_cluster(&sim, 11).get("sin")), (None, None));
+}
+
+#[test]
+fn predictions_start_from_an_open_reserve_and_include_one_that_will_open() {
+    let (sim, _) = lose_a_node("", 0.8);
+    let state = sim.publisher().export_live_state(sim.now);
+    let state = serde_json::from_str(&serde_json::to_string(&state).unwrap()).unwrap();
+    let (mut publisher, _) = Publisher::from_live_state(Arc::clone(&sim.snapshot.plan), &state, sim.now);
+    let open_slots = |snapshot: &Snapshot| snapshot.pools[0].pools[0].pool.open_slots;
+    assert_eq!(open_slots(&publisher.publish(sim.now).0.unwrap()), u64::MAX);
+
+    let mut at_once = lose_a_node("", 0.4).0.snapshot;
+    assert_eq!(open_slots(&at_once), 0);
+    at_once.assume_reserves_of(&sim.snapshot);
+    assert_eq!(open_slots(&at_once), u64::MAX);
 }
 
 #[test]
@@ -125,6 +142,20 @@ fn predicted_drain_names_the_clusters_that_get_the_clients() {
 }
 
 #[test]
+fn predicted_drain_below_min_nodes_names_the_remaining_nodes_only_if_they_keep_clients() {
+    for (load, keeps_clients) in [(0.3, false), (0.8, true)] {
+        let mut sim = start_all_up(&config_with_sin_nodes("capacity = 100\nmin_nodes = 3", 3));
+        let mut reranker = Reranker::default();
+        run(&mut sim, &mut reranker, [load; 4], 120);
+
+        let before = sim.snapshot.clone();
+        sim.apply_override("drain", "sin/sin-1", None).unwrap();
+        let predicted = reranker.predict_next_step(sim.snapshot.clone(), &measure(&sim, [load; 4]));
+        assert_eq!(!estimate_failover(&before, &predicted).degraded.is_empty(), keeps_clients, "at {load}");
+    }
+}
+
+#[test]
 fn backup_name_divides_a_cluster_among_spare_capacity_and_ignores_noise() {
     let mut files = config_files("", "");
     files.append("zones/x.test.toml", "backup = 'b'\n");
@@ -150,6 +181,13 @@ fn backup_name_divides_a_cluster_among_spare_capacity_and_ignores_noise() {
         run(&mut sim, &mut reranker, [0.6 + noise, 0.7 + noise, 0.1, 0.2], 15);
         assert_eq!(backups(&sim), divided);
     }
+
+    files.append(
+        "zones/clusters.toml",
+        "[cluster.ams]\nplace = 'ams'\ncapacity = 100\nnode.ams-1 = '192.0.2.99'\n",
+    );
+    sim.reload(&files).unwrap();
+    assert_eq!(backups(&sim), divided, "before the balancer's next step");
 }
 
 #[test]
