@@ -11,7 +11,8 @@
 //! names    NAMES_TAG (u8), then the names of the following buckets' clusters, each ending in a newline
 //! bucket   range (u8), number (u64), measured_ms (u32), responses (7 × u64), has nodes (u8), healthy (u32),
 //!          total (u32), then for each cluster: answers (f32), probes (u32), probe_sum_ms (f32), state (u8),
-//!          healthy (u16), total (u16)
+//!          healthy (u16), total (u16), then optionally for each cluster: out of rotation (u8), load (u16),
+//!          load of the fullest node (u16)
 //! ```
 
 use std::collections::HashMap;
@@ -25,7 +26,7 @@ use bytes::{Buf, BufMut, TryGetError};
 use super::{preserve_corrupt_file, read_bytes, write_atomically};
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::series::sample::{
-    ClusterSample, HealthyNodeCount, SampledClusterHealth, SeriesSample,
+    ClusterSample, HealthyNodeCount, SampledClusterHealth, SampledLoad, SeriesSample,
 };
 use steerdns_core::observability::series::store::{SeriesBucket, SeriesRange, SeriesStore};
 
@@ -51,6 +52,8 @@ const STORED_STATES: [DisplayState; 12] = [
     DisplayState::Starting,
     DisplayState::Unknown,
 ];
+/// Stands for the load of a cluster without reports.
+const NO_LOAD: u16 = u16::MAX;
 /// The file is not rewritten while it is smaller than this, because appending needs no sync.
 const MIN_REWRITE_BYTES: usize = 64 << 10;
 
@@ -156,7 +159,7 @@ fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u
     bytes.put_u8(sample.nodes.is_some().into());
     bytes.put_u32(nodes.healthy);
     bytes.put_u32(nodes.total);
-    for ClusterSample { answers, probes, probe_sum_ms, health } in &sample.clusters {
+    for ClusterSample { answers, probes, probe_sum_ms, health, load: _ } in &sample.clusters {
         bytes.put_f32(*answers);
         bytes.put_u32(*probes);
         bytes.put_f32(*probe_sum_ms);
@@ -164,6 +167,11 @@ fn encode_bucket(SeriesBucket { range, number, sample }: &SeriesBucket) -> Vec<u
         bytes.put_u8(state.map_or(u8::MAX, |number| number as u8));
         bytes.put_u16(health.map_or(0, |health| health.healthy));
         bytes.put_u16(health.map_or(0, |health| health.total));
+    }
+    for ClusterSample { health, load, .. } in &sample.clusters {
+        bytes.put_u8(health.is_some_and(|health| health.is_out_of_rotation).into());
+        bytes.put_u16(load.map_or(NO_LOAD, |load| load.cluster_percent));
+        bytes.put_u16(load.map_or(NO_LOAD, |load| load.fullest_node_percent));
     }
     bytes
 }
@@ -225,10 +233,25 @@ fn decode_bucket(
         let total = bytes.try_get_u16()?;
         let health = STORED_STATES.get(usize::from(state)).map(|&state| SampledClusterHealth {
             state,
+            is_out_of_rotation: false,
             healthy,
             total,
         });
-        sample.clusters.push(ClusterSample { answers, probes, probe_sum_ms, health });
+        sample.clusters.push(ClusterSample { answers, probes, probe_sum_ms, health, load: None });
+    }
+
+    // Earlier releases end the record here.
+    if !bytes.is_empty() {
+        for cluster in &mut sample.clusters {
+            let is_out_of_rotation = bytes.try_get_u8()? != 0;
+            if let Some(health) = &mut cluster.health {
+                health.is_out_of_rotation = is_out_of_rotation;
+            }
+            let cluster_percent = bytes.try_get_u16()?;
+            let fullest_node_percent = bytes.try_get_u16()?;
+            cluster.load =
+                (cluster_percent != NO_LOAD).then_some(SampledLoad { cluster_percent, fullest_node_percent });
+        }
     }
     Ok(SeriesBucket { range, number, sample })
 }
@@ -250,9 +273,13 @@ mod tests {
             probe_sum_ms: 1.5,
             health: STORED_STATES.get(index % 13).map(|&state| SampledClusterHealth {
                 state,
+                is_out_of_rotation: index.is_multiple_of(3),
                 healthy: 9,
                 total: 10,
             }),
+            load: index
+                .is_multiple_of(2)
+                .then_some(SampledLoad { cluster_percent: 80, fullest_node_percent: 150 }),
         };
         SeriesSample {
             measured_ms: 1000,
@@ -320,6 +347,15 @@ mod tests {
     }
 
     #[test]
+    fn bucket_without_loads_is_read() {
+        let sample = create_sample(1);
+        let bytes =
+            encode_bucket(&SeriesBucket { range: SeriesRange::Hour, number: 7, sample: sample.clone() });
+        let bucket = decode_bucket(SeriesRange::Hour, &bytes[1..bytes.len() - 5], &sample.names).unwrap();
+        assert_eq!((bucket.sample.clusters[0].probes, bucket.sample.clusters[0].load), (3, None));
+    }
+
+    #[test]
     fn file_in_an_unknown_format_is_preserved() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(SERIES_FILE), "steerdns series 2\n").unwrap();
@@ -358,8 +394,8 @@ mod tests {
         }
         let memory =
             |bucket: &SeriesBucket| size_of_val(bucket) + size_of_val(bucket.sample.clusters.as_slice());
-        assert!(store.buckets_since(0).map(memory).sum::<usize>() < 10_000_000);
-        assert!(2 * encode_records(&store, 0).len() < 17_000_000);
+        assert!(store.buckets_since(0).map(memory).sum::<usize>() < 12_000_000);
+        assert!(2 * encode_records(&store, 0).len() < 22_000_000);
         // The changes of five minutes, saved at times that are not aligned with the steps.
         let mut appended = 0;
         for minute in 0..5 {
@@ -368,6 +404,6 @@ mod tests {
             appended += encode_records(&store, revision).len();
         }
         // A rewrite follows after as many appended bytes as it writes.
-        assert!(2 * appended * 288 < 260_000_000, "{appended}");
+        assert!(2 * appended * 288 < 340_000_000, "{appended}");
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::ServerStats;
 use steerdns_core::authority::answer::metrics::QueryTotals;
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::base::lock::lock_ignore_poison;
 use steerdns_core::observability::series::sampler::{CounterReading, SeriesSampler};
@@ -34,10 +35,12 @@ impl ServerStats {
             &lock_ignore_poison(&self.metrics.answer_labels),
             &self.metrics.health,
         );
+        let loads = self.state.load_reports();
         self.state.alerts.set_cluster_shares(sampler.take_sample(
             &self.metrics.series,
             snapshot,
             reading,
+            &NodeReports::new(snapshot, &loads, now),
             now,
             unix_time,
         ));

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::base::time::format_rfc3339;
 use steerdns_core::health::verdict::Verdict;
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -84,7 +85,14 @@ impl ObservedServer {
 
         let snapshot = Arc::new(sim.snapshot.clone());
         let unix_time = Duration::from_millis(now_ms);
-        self.sampler.take_sample(&self.series, &snapshot, CounterReading::default(), sim.now, unix_time);
+        self.sampler.take_sample(
+            &self.series,
+            &snapshot,
+            CounterReading::default(),
+            &NodeReports::default(),
+            sim.now,
+            unix_time,
+        );
         self.recorded.record_snapshot();
     }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 use crate::support::dns_client::TestQuery;
 use crate::support::sim_server::{MemoryFiles, SimServer};
 use steerdns_core::authority::answer::worker::Worker;
+use steerdns_core::authority::rerank::reports::NodeReports;
+use steerdns_core::health::quality::ReportedLoad;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::traffic_share::add_traffic_shares;
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -56,6 +58,7 @@ struct SampledServer {
     sampler: SeriesSampler,
     store: Mutex<SeriesStore>,
     counters: CounterReading,
+    loads: Vec<ReportedLoad>,
     unix_time: Duration,
     shares: ClusterShares,
 }
@@ -80,12 +83,17 @@ fn config_files(clusters: &str) -> MemoryFiles {
 impl SampledServer {
     /// Starts a server that has not probed any node yet.
     fn start_cold() -> SampledServer {
-        let sim = SimServer::start(&config_files(CLUSTERS)).unwrap();
+        SampledServer::start_cold_with(CLUSTERS)
+    }
+
+    fn start_cold_with(clusters: &str) -> SampledServer {
+        let sim = SimServer::start(&config_files(clusters)).unwrap();
         SampledServer {
             sampler: SeriesSampler::new(sim.now),
             sim,
             store: Mutex::default(),
             counters: CounterReading::default(),
+            loads: Vec::new(),
             unix_time: START,
             shares: ClusterShares::default(),
         }
@@ -129,8 +137,15 @@ impl SampledServer {
             self.sim.advance(Duration::from_secs(1));
             self.unix_time += Duration::from_secs(1);
             let (snapshot, reading) = (&Arc::new(self.sim.snapshot.clone()), self.counters.clone());
-            self.shares =
-                self.sampler.take_sample(&self.store, snapshot, reading, self.sim.now, self.unix_time);
+            let reports = NodeReports::new(snapshot, &self.loads, self.sim.now);
+            self.shares = self.sampler.take_sample(
+                &self.store,
+                snapshot,
+                reading,
+                &reports,
+                self.sim.now,
+                self.unix_time,
+            );
         }
     }
 
@@ -233,7 +248,14 @@ fn startup_is_not_recorded_as_an_outage() {
     let mut server = SampledServer::start_cold();
     assert!(server.sim.snapshot.is_warming_up);
     let (snapshot, reading) = (&Arc::new(server.sim.snapshot.clone()), CounterReading::default());
-    let shares = server.sampler.take_sample(&server.store, snapshot, reading, server.sim.now, START);
+    let shares = server.sampler.take_sample(
+        &server.store,
+        snapshot,
+        reading,
+        &NodeReports::default(),
+        server.sim.now,
+        START,
+    );
     assert!(shares.failovers.is_empty());
     server.sim.bring_all_up();
     server.run(2, &[]);
@@ -367,4 +389,45 @@ fn without_queries_a_failed_cluster_reports_address_space() {
     assert_eq!(server.shares.failovers["sin"].before, before);
     assert_eq!(server.shares.current["sin"], ClusterShare { fraction: 0.0, of: AddressSpace });
     assert!(server.alert_summary().ends_with("% of address space for play.live.example.com A"));
+}
+
+#[test]
+fn step_keeps_the_peak_load_of_a_cluster_and_of_its_fullest_node() {
+    let mut server = SampledServer::start();
+    for loads in [[0.25, 0.25], [1.5, 0.5], [0.5, 0.5]] {
+        server.loads.clear();
+        for (node, used) in ["a", "b"].into_iter().zip(loads) {
+            let reported_at = server.sim.now;
+            server.loads.push(ReportedLoad {
+                cluster: "sin".into(),
+                node: node.into(),
+                check: None,
+                used,
+                reported_at,
+            });
+        }
+        server.run(1, &[]);
+    }
+
+    let view = server.view(SeriesRange::Hour);
+    assert_eq!(last(&find_cluster(&view, "sin").load, 2), [None, Some(1.0)]);
+    assert_eq!(last(&find_cluster(&view, "sin").fullest_node_load, 2), [None, Some(1.5)]);
+    assert_eq!(last(&find_cluster(&view, "fra").load, 1), [None]);
+}
+
+#[test]
+fn series_shows_when_a_cluster_below_min_nodes_left_rotation() {
+    let clusters =
+        CLUSTERS.replace("[cluster.sin]\n", "[cluster.sin]\nmin_nodes = 2\nnode.c = [\"192.0.2.13\"]\n");
+    let mut server = SampledServer::start_cold_with(&clusters);
+    server.sim.bring_all_up();
+    server.fail("sin/a");
+    server.run(9, TRAFFIC);
+    server.fail("sin/b");
+    server.run(5, TRAFFIC);
+
+    let view = server.view(SeriesRange::Hour);
+    let sin = find_cluster(&view, "sin");
+    assert_eq!(last(&sin.state, 2), [Some(DisplayState::PartlyDown); 2]);
+    assert_eq!(last(&sin.out_of_rotation, 2), [Some(false), Some(true)]);
 }

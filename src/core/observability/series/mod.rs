@@ -1,4 +1,4 @@
-//! Time series for the dashboard's graphs: answers by cluster, response codes, healthy nodes and probe
+//! Time series for the dashboard's graphs: answers and load by cluster, response codes, healthy nodes and probe
 //! latency over the last hour, day and week. They are sampled from the counters behind `/metrics`, so they
 //! add nothing to the query path.
 //!

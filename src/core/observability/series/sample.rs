@@ -38,6 +38,15 @@ pub struct ClusterSample {
     pub probe_sum_ms: f32,
     /// The cluster's health at its worst. `None` before the first health check results.
     pub health: Option<SampledClusterHealth>,
+    /// The peak load. `None` without load reports.
+    pub load: Option<SampledLoad>,
+}
+
+/// Reported loads, in percent of capacity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SampledLoad {
+    pub cluster_percent: u16,
+    pub fullest_node_percent: u16,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +61,9 @@ pub struct HealthyNodeCount {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SampledClusterHealth {
     pub state: DisplayState,
+    /// Whether the cluster has a [failover](crate::observability::shares::ClusterFailover). Below `min_nodes`, the
+    /// state does not show that.
+    pub is_out_of_rotation: bool,
     /// The nodes that are fully in rotation.
     pub healthy: u16,
     /// All nodes that a service uses.
@@ -102,15 +114,19 @@ impl SeriesSample {
 }
 
 impl ClusterSample {
-    /// Adds the counts of `later`, and keeps the worse health.
+    /// Adds the counts of `later`, and keeps the worse health and the higher loads.
     fn merge(&mut self, later: &ClusterSample) {
         self.answers += later.answers;
         self.probes = self.probes.saturating_add(later.probes);
         self.probe_sum_ms += later.probe_sum_ms;
         let badness = |health: &SampledClusterHealth| {
-            (rank_state(health.state), health.total.saturating_sub(health.healthy))
+            (health.is_out_of_rotation, rank_state(health.state), health.total.saturating_sub(health.healthy))
         };
         self.health = self.health.into_iter().chain(later.health).max_by_key(badness);
+        self.load = self.load.into_iter().chain(later.load).reduce(|one, other| SampledLoad {
+            cluster_percent: one.cluster_percent.max(other.cluster_percent),
+            fullest_node_percent: one.fullest_node_percent.max(other.fullest_node_percent),
+        });
     }
 
     /// Returns whether any answers pointed to the cluster, and it had nodes in rotation throughout.

@@ -4,10 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use super::sample::{ClusterSample, HealthyNodeCount, SERIES_RCODES, SampledClusterHealth, SeriesSample};
+use super::sample::{
+    ClusterSample, HealthyNodeCount, SERIES_RCODES, SampledClusterHealth, SampledLoad, SeriesSample,
+};
 use super::store::SeriesStore;
 use crate::authority::answer::counter_ids::CounterRegistry;
 use crate::authority::answer::metrics::QueryTotals;
+use crate::authority::rerank::reports::NodeReports;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::lock::lock_ignore_poison;
 use crate::health::stats::HealthStats;
@@ -16,7 +19,7 @@ use crate::observability::alert::display_state::{DisplayState, collect_node_stat
 use crate::observability::shares::ClusterShares;
 use crate::observability::shares::tracker::{ClusterAnswers, ShareTracker};
 use crate::steering::choose::ChoiceReason;
-use crate::topology::cluster::Inventory;
+use crate::topology::cluster::{Cluster, Inventory};
 use crate::topology::machines::MachineId;
 
 /// The values of the server's counters at one moment. All count from the start of the server.
@@ -104,6 +107,7 @@ impl SeriesSampler {
         store: &Mutex<SeriesStore>,
         snapshot: &Arc<Snapshot>,
         reading: CounterReading,
+        reports: &NodeReports<'_>,
         now: Instant,
         unix_time: Duration,
     ) -> ClusterShares {
@@ -111,14 +115,21 @@ impl SeriesSampler {
         let since = self.last.1;
         self.last = (reading, now);
         self.observe_snapshot(snapshot);
-        let sample = self.build_sample(&increase, now.saturating_duration_since(since));
-        let recorded = {
-            let mut store = lock_ignore_poison(store);
-            store.record_sample(&sample, unix_time);
-            store.clone()
-        };
-        let recorded_share = |cluster: &str| recorded.last_serving_share(cluster, unix_time);
-        self.shares.update_shares(snapshot, increase.answers, since..now, recorded_share)
+        let mut sample = self.build_sample(&increase, now.saturating_duration_since(since));
+
+        let recorded = lock_ignore_poison(store).clone();
+        let recorded_share = move |cluster: &str| recorded.last_serving_share(cluster, unix_time);
+        let shares = self.shares.update_shares(snapshot, increase.answers, since..now, recorded_share);
+
+        let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
+        for (sampled, (cluster, pools)) in sample.clusters.iter_mut().zip(clusters) {
+            sampled.load = sample_load(reports, cluster, pools);
+            if let Some(health) = &mut sampled.health {
+                health.is_out_of_rotation = shares.failovers.contains_key(&cluster.key);
+            }
+        }
+        lock_ignore_poison(store).record_sample(&sample, unix_time);
+        shares
     }
 
     /// Caches the cluster names and health of `snapshot`, unless it is the same as last time.
@@ -153,6 +164,7 @@ impl SeriesSampler {
                 probes: u32::try_from(probes).unwrap_or(u32::MAX),
                 probe_sum_ms: (probe_sum.as_secs_f64() * 1000.0) as f32,
                 health: self.health.as_ref().and_then(|health| health.get(index).copied()),
+                load: None,
             }
         });
         SeriesSample {
@@ -204,5 +216,20 @@ fn summarize_health(nodes: &[DisplayState]) -> SampledClusterHealth {
     let healthy = nodes.iter().filter(|state| is_healthy(**state)).count();
     let total = nodes.iter().filter(|state| **state != DisplayState::Unused).count();
     let [healthy, total] = [healthy, total].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
-    SampledClusterHealth { state: DisplayState::from_node_states(nodes), healthy, total }
+    SampledClusterHealth {
+        state: DisplayState::from_node_states(nodes),
+        is_out_of_rotation: false,
+        healthy,
+        total,
+    }
+}
+
+fn sample_load(reports: &NodeReports<'_>, cluster: &Cluster, pools: &ClusterPools) -> Option<SampledLoad> {
+    let load = reports.cluster_load(cluster, pools)?;
+    let nodes = cluster.nodes.iter().filter_map(|node| reports.get(&cluster.key, &node.key));
+    let fullest = nodes.map(|report| report.utilization).reduce(f64::max)?;
+    Some(SampledLoad {
+        cluster_percent: (100.0 * load).round() as u16,
+        fullest_node_percent: (100.0 * fullest).round() as u16,
+    })
 }

@@ -50,18 +50,24 @@ pub struct RcodeSeries {
 }
 
 /// The time series of one cluster. Values are also `None` while the cluster was not configured.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ClusterSeries {
     pub cluster: Arc<str>,
     pub answers_per_s: Vec<Option<f32>>,
     /// The cluster's worst state in each step.
     pub state: Vec<Option<DisplayState>>,
+    /// Whether the cluster left rotation as a whole, which it can while some of its nodes are up.
+    pub out_of_rotation: Vec<Option<bool>>,
     /// The healthy nodes at that worst moment.
     pub healthy_nodes: Vec<Option<u32>>,
     /// All nodes that a service used at that worst moment.
     pub nodes: Vec<Option<u32>>,
     /// The mean duration of successful probes; `None` if no probe succeeded.
     pub probe_ms: Vec<Option<f32>>,
+    /// The peak of the reported load, as a fraction of capacity; `None` without reports.
+    pub load: Vec<Option<f32>>,
+    /// The same for whichever node was the fullest.
+    pub fullest_node_load: Vec<Option<f32>>,
 }
 
 impl SeriesView {
@@ -123,7 +129,9 @@ impl SeriesView {
         rates.extend(self.responses.iter_mut().map(|series| &mut series.per_s));
         for cluster in &mut self.clusters {
             cluster.state.drain(..excess);
+            cluster.out_of_rotation.drain(..excess);
             rates.extend([&mut cluster.answers_per_s, &mut cluster.probe_ms]);
+            rates.extend([&mut cluster.load, &mut cluster.fullest_node_load]);
             counts.extend([&mut cluster.healthy_nodes, &mut cluster.nodes]);
         }
         rates.into_iter().for_each(|values| drop(values.drain(..excess)));
@@ -138,18 +146,24 @@ impl ClusterSeries {
             cluster: Arc::clone(name),
             answers_per_s: vec![None; length],
             state: vec![None; length],
+            out_of_rotation: vec![None; length],
             healthy_nodes: vec![None; length],
             nodes: vec![None; length],
             probe_ms: vec![None; length],
+            load: vec![None; length],
+            fullest_node_load: vec![None; length],
         }
     }
 
     fn set_point(&mut self, point: usize, sample: &ClusterSample, seconds: f64) {
         self.answers_per_s[point] = divide_rounded(sample.answers.into(), seconds);
         self.state[point] = sample.health.map(|health| health.state);
+        self.out_of_rotation[point] = sample.health.map(|health| health.is_out_of_rotation);
         self.healthy_nodes[point] = sample.health.map(|health| health.healthy.into());
         self.nodes[point] = sample.health.map(|health| health.total.into());
         self.probe_ms[point] = divide_rounded(sample.probe_sum_ms.into(), sample.probes.into());
+        self.load[point] = sample.load.map(|load| f32::from(load.cluster_percent) / 100.0);
+        self.fullest_node_load[point] = sample.load.map(|load| f32::from(load.fullest_node_percent) / 100.0);
     }
 }
 

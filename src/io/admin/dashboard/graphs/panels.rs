@@ -175,10 +175,7 @@ mod tests {
             view.clusters.push(ClusterSeries {
                 cluster: format!("c{rate:02}").into(),
                 answers_per_s: vec![Some(rate.into()), None, None],
-                state: Vec::new(),
-                healthy_nodes: Vec::new(),
-                nodes: Vec::new(),
-                probe_ms: Vec::new(),
+                ..ClusterSeries::default()
             });
         }
         let (largest, rest) = split_largest_clusters(&view.clusters);
