@@ -132,6 +132,8 @@ impl ServerStats {
             let is_balanced = nodes.is_used && !cluster.is_external() && pools.has_node_in_rotation();
             let shed_share =
                 balance.and_then(|balance| balance.reranking.shed_shares.get(&cluster.key).copied());
+            // The destinations are a few seconds older.
+            let shed_to = if shed_share.is_some() { shares.shed_to.get(&cluster.key) } else { None };
             statuses.push(status::ClusterStatus {
                 cluster: Arc::clone(&cluster.key),
                 site: Arc::clone(cluster.site_key()),
@@ -159,6 +161,7 @@ impl ServerStats {
                         shed_slots: share.shed_slots,
                         taken_slots: share.taken_slots,
                         shed_share: shed_share.unwrap_or_default().fraction,
+                        shed_to: shed_to.cloned().unwrap_or_default(),
                         returning: shed_share.unwrap_or_default().is_returning,
                         known: share.is_load_known,
                         reports_missing: is_balanced && reported_load.is_none(),

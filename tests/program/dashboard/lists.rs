@@ -247,3 +247,18 @@ fn cluster_page_lists_alerts_and_drills_by_their_targets() {
     let events = text_between(&page, "<ol class=\"events\">", "</ol>");
     assert_eq!([events.matches("<li>").count(), events.matches(">own<").count()], [2, 2], "{events}");
 }
+
+#[test]
+fn shedding_cluster_shows_destinations_that_add_up_to_100_percent() {
+    let mut status =
+        json!({ "clusters": [cluster_json("sin", "asia", &["up"]), cluster_json("jkt", "asia", &["up"])] });
+    let destinations = [("jkt", 0.456), ("bkk", 0.356), ("sgn", 0.188)]
+        .map(|(cluster, fraction)| json!({ "cluster": cluster, "fraction": fraction }));
+    status["clusters"][0]["load"] = json!({ "capacity": 1.0, "shed_share": 0.78, "shed_to": destinations });
+
+    let page = render(&status, "");
+    for expected in ["sheds 78%", ">jkt</a> (46%)", ">bkk</a> (36%)", ">sgn</a> (18%)"] {
+        assert!(row(&page, "cluster-sin").contains(expected), "{}", row(&page, "cluster-sin"));
+    }
+    assert!(render(&status, "cluster=jkt").contains(">sin</a> (46% of its shed clients)"));
+}

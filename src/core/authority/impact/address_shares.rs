@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::client_weights::list_address_share;
-use super::displaced::{ClientGroup, find_displacements};
+use super::displaced::{ClientGroup, DisplacementReason, find_displacements};
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::ClusterId;
 
@@ -31,6 +31,8 @@ pub(crate) struct AddressSpaceShares {
     /// The addresses that do not get healthy nodes of their first choice, by that choice and by the cluster
     /// that they get.
     pub(crate) moves: BTreeMap<Arc<str>, BTreeMap<Arc<str>, f64>>,
+    /// The part of `moves` that load balancing causes.
+    pub(crate) shed: BTreeMap<Arc<str>, BTreeMap<Arc<str>, f64>>,
 }
 
 impl AddressSpaceShares {
@@ -83,6 +85,10 @@ impl AddressSpaceShares {
             {
                 *shares.served.entry(name(to)).or_default() += share;
                 *shares.moves.entry(name(displaced.from)).or_default().entry(name(to)).or_default() += share;
+                if displaced.reason == DisplacementReason::Load {
+                    *shares.shed.entry(name(displaced.from)).or_default().entry(name(to)).or_default() +=
+                        share;
+                }
             }
         }
 

@@ -1,4 +1,4 @@
-//! Each cluster's share of traffic, and where the traffic of a cluster that is out of rotation went.
+//! Each cluster's share of traffic, and where the traffic of a cluster that is out of rotation or sheds load went.
 //!
 //! A share is a share of the queries that this nameserver steered, if there were enough. Otherwise it is a
 //! share of geolocated address space, which can differ from the traffic by a factor of ten. Every share
@@ -78,7 +78,7 @@ pub struct ClusterFailover {
     pub to_of: ClusterShareBasis,
 }
 
-/// A cluster that took over traffic from one that is out of rotation.
+/// A cluster that took over traffic from one that is out of rotation or sheds load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FailoverDestination {
     pub cluster: Arc<str>,
@@ -100,14 +100,23 @@ impl ClusterFailover {
 
     /// Lists the largest destinations: `fra (80%), ams (20%)`.
     pub(crate) fn list_destinations(&self) -> String {
-        let describe = |FailoverDestination { cluster, fraction }: &FailoverDestination| {
-            // Whole percentages keep an alert's text from changing with every query.
-            let percent = (fraction * 100.0).round();
-            if percent < 1.0 { format!("{cluster} (<1%)") } else { format!("{cluster} ({percent}%)") }
-        };
-        let named: Vec<String> = self.to.iter().take(MAX_NAMED_DESTINATIONS).map(describe).collect();
+        let shares = format_destination_shares(&self.to).into_iter().take(MAX_NAMED_DESTINATIONS);
+        let named: Vec<String> = shares.map(|(cluster, share)| format!("{cluster} ({share})")).collect();
         named.join(", ") + if self.to.len() > MAX_NAMED_DESTINATIONS { " and others" } else { "" }
     }
+}
+
+/// Pairs each cluster with its share, such as `80%`. Whole percentages keep an alert's text from changing with every
+/// query. They never add up to more than 100.
+pub fn format_destination_shares(destinations: &[FailoverDestination]) -> Vec<(&str, String)> {
+    let mut remaining = 100.0_f64;
+    let mut shares = Vec::new();
+    for FailoverDestination { cluster, fraction } in destinations {
+        let percent = (fraction * 100.0).round().min(remaining);
+        remaining -= percent;
+        shares.push((&**cluster, if percent < 1.0 { "<1%".to_owned() } else { format!("{percent}%") }));
+    }
+    shares
 }
 
 /// The recent period over which shares of queries are measured.
@@ -131,6 +140,8 @@ pub struct ClusterShares {
     pub most_affected: BTreeMap<Arc<str>, ServiceShare>,
     /// The clusters that are out of rotation and would otherwise have traffic, by name.
     pub failovers: HashMap<Arc<str>, ClusterFailover>,
+    /// Where load balancing sends the clients that each cluster sheds, as fractions of their address space.
+    pub shed_to: HashMap<Arc<str>, Vec<FailoverDestination>>,
 }
 
 /// Returns whether the cluster gets its own clients for at least one service and address family.

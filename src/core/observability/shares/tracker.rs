@@ -24,7 +24,7 @@ const MAX_SHARE_WINDOW: Duration = Duration::from_mins(5);
 /// The minimum time between two computations of the shares of address space, unless the configuration changes
 /// or a cluster leaves or enters rotation. With thousands of nodes, there is a new snapshot every second.
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of destinations listed for one cluster that is out of rotation.
+/// The maximum number of destinations listed for one cluster.
 const MAX_DESTINATIONS: usize = 10;
 
 /// The answers that pointed to one cluster.
@@ -234,40 +234,55 @@ impl ShareTracker {
             .outages
             .iter()
             .map(|(name, outage)| (Arc::clone(name), self.describe_failover(name, outage)));
+        let shed = self.address_space.shed.iter();
+        let shed_to = shed.map(|(name, to)| (Arc::clone(name), rank_destinations(name, to, 0.0)));
         ClusterShares {
             window,
             recent_queries,
             current: names().map(|name| (Arc::clone(name), share_of(name))).collect(),
             most_affected: self.address_space.largest.clone(),
             failovers: failovers.collect(),
+            shed_to: shed_to.collect(),
         }
     }
 
     /// The split is measured in queries if enough were attributed to `outage`, and otherwise estimated from
     /// address space.
     fn describe_failover(&self, name: &Arc<str>, outage: &OutageTraffic) -> ClusterFailover {
-        let destination = |cluster: &Arc<str>, fraction: f64| FailoverDestination {
-            cluster: Arc::clone(cluster),
-            fraction: fraction.min(1.0),
-        };
-        let moved: u64 = outage.moved.values().sum();
-        let (mut to, to_of): (Vec<FailoverDestination>, _) = if moved >= MIN_SHARE_QUERIES {
-            let to = outage.moved.iter().map(|(to, count)| destination(to, *count as f64 / moved as f64));
-            (to.collect(), ClusterShareBasis::Queries)
+        let (to, to_of) = if outage.moved.values().sum::<u64>() >= MIN_SHARE_QUERIES {
+            let moved = outage.moved.iter().map(|(to, count)| (Arc::clone(to), *count as f64));
+            (rank_destinations(name, &moved.collect(), 0.0), ClusterShareBasis::Queries)
         } else {
             let preferred = self.address_space.preferred.get(name).copied().unwrap_or(1.0);
-            let moves = self.address_space.moves.get(name).into_iter().flatten();
+            let moves = self.address_space.moves.get(name);
             (
-                moves.map(|(to, share)| destination(to, share / preferred)).collect(),
+                moves.map_or_default(|moves| rank_destinations(name, moves, preferred)),
                 ClusterShareBasis::AddressSpace,
             )
         };
-        to.retain(|destination| destination.cluster != *name);
-        to.sort_by(|a, b| b.fraction.total_cmp(&a.fraction));
-        to.truncate(MAX_DESTINATIONS);
         let most_affected = self.address_space.largest.get(name).cloned();
         ClusterFailover { before: outage.before, most_affected, to, to_of }
     }
+}
+
+/// Returns the largest destinations other than `source`. Their fractions are of all that has `moved`, or of
+/// `min_total` if that is more.
+fn rank_destinations(
+    source: &str,
+    moved: &BTreeMap<Arc<str>, f64>,
+    min_total: f64,
+) -> Vec<FailoverDestination> {
+    let total = moved.values().sum::<f64>().max(min_total);
+    let mut destinations = Vec::new();
+    for (cluster, amount) in moved {
+        if **cluster != *source {
+            destinations.push(FailoverDestination { cluster: Arc::clone(cluster), fraction: amount / total });
+        }
+    }
+
+    destinations.sort_by(|a, b| b.fraction.total_cmp(&a.fraction));
+    destinations.truncate(MAX_DESTINATIONS);
+    destinations
 }
 
 fn select_clusters(snapshot: &Snapshot, predicate: fn(&ClusterPools) -> bool) -> ClusterNames {

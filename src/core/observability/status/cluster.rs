@@ -14,7 +14,7 @@ use crate::health::record::HealthSummary;
 use crate::health::verdict_source::VerdictSource;
 use crate::observability::alert::display_state::DisplayState;
 use crate::observability::full_nodes::describe_full_nodes;
-use crate::observability::shares::{ClusterFailover, ClusterShare};
+use crate::observability::shares::{ClusterFailover, ClusterShare, FailoverDestination};
 use crate::topology::cluster::OverrideKind;
 
 /// A shedding cluster also shows its expected load if that exceeds the reported one by this much.
@@ -87,6 +87,9 @@ pub struct ClusterLoadStatus {
     pub taken_slots: u32,
     /// The fraction of the viewers whose first available cluster is this one who get another because of its load.
     pub shed_share: f64,
+    /// The clusters that get those viewers, largest first, with fractions of their address space.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shed_to: Vec<FailoverDestination>,
     /// Whether the cluster is taking those viewers back.
     pub returning: bool,
     /// Whether the demand was learned from load reports, which may have expired since. Otherwise, it is estimated.
@@ -233,6 +236,10 @@ impl ClusterStatus {
             notice += &format!(" at an expected load of {:.0}%", 100.0 * expected);
         }
         Some(notice)
+    }
+
+    pub fn shed_destinations(&self) -> &[FailoverDestination] {
+        self.load.as_ref().map_or_default(|load| load.shed_to.as_slice())
     }
 
     /// Returns a phrase that names the [full](TargetStatus::is_full) nodes, if there are any.

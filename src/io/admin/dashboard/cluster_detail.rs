@@ -3,13 +3,14 @@
 use maud::{Html, html};
 
 use super::clusters::render_unused_reason;
-use super::format::{format_count, format_percent, render_message};
+use super::format::{format_count, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
-    render_share,
+    render_share, render_shed_destinations,
 };
 use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
+use steerdns_core::observability::shares::format_destination_shares;
 use steerdns_core::observability::status::ClusterStatus;
 
 /// The maximum number of clusters that are named as sources of a cluster's additional traffic.
@@ -64,13 +65,7 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
 fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
     let params = &data.params;
     let count = cluster.count_nodes();
-    let mut sources = Vec::new();
-    for source in &data.status.clusters {
-        let Some(failover) = &source.failover else { continue };
-        let destination = failover.to.iter().find(|destination| destination.cluster == cluster.cluster);
-        sources
-            .extend(destination.map(|destination| (&source.cluster, destination.fraction, failover.to_of)));
-    }
+    let sources = find_sources(&data.status.clusters, &cluster.cluster);
 
     html! {
         dl {
@@ -89,19 +84,40 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
             }
             @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) {
                 dt { "Load" }
-                dd { (render_load(utilization)) @if let Some(notices) = render_load_notices(cluster) { p { (notices) } } }
+                dd {
+                    (render_load(utilization))
+                    @if let Some(notices) = render_load_notices(cluster) { p { (notices) } }
+                    @if let Some(destinations) = render_shed_destinations(cluster, usize::MAX, params) { p { (destinations) } }
+                }
             }
             @if let Some(failover) = &cluster.failover { dt { "Failover" } dd { (render_failover(failover, failover.to.len(), params)) } }
             @if !sources.is_empty() {
                 dt { "Took over from" }
                 dd {
-                    @for (index, (source, fraction, basis)) in sources.iter().take(MAX_NAMED_SOURCES).enumerate() {
+                    @for (index, (source, share)) in sources.iter().take(MAX_NAMED_SOURCES).enumerate() {
                         @if index > 0 { ", " }
-                        a href=(params.cluster_url(source)) { (source) } " (" (format_percent(*fraction)) " of its " (basis.label()) ")"
+                        a href=(params.cluster_url(source)) { (source) } " (" (share) ")"
                     }
                     @if sources.len() > MAX_NAMED_SOURCES { " and others" }
                 }
             }
         }
     }
+}
+
+/// Returns the clusters whose clients go to `name`, each with a phrase such as `25% of its queries`.
+fn find_sources<'s>(clusters: &'s [ClusterStatus], name: &str) -> Vec<(&'s str, String)> {
+    let mut sources = Vec::new();
+    for source in clusters {
+        let (destinations, basis) = match &source.failover {
+            Some(failover) => (failover.to.as_slice(), failover.to_of.label()),
+            None => (source.shed_destinations(), "shed clients"),
+        };
+        for (destination, share) in format_destination_shares(destinations) {
+            if destination == name {
+                sources.push((&*source.cluster, format!("{share} of its {basis}")));
+            }
+        }
+    }
+    sources
 }

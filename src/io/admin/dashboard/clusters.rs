@@ -13,7 +13,7 @@ use super::list::{
 use super::nodes::NodeRow;
 use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
-    render_share,
+    render_share, render_shed_destinations,
 };
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -21,7 +21,7 @@ use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
 /// The number of clusters on one page.
 const CLUSTERS_PER_PAGE: usize = 25;
-/// The maximum number of nodes, and of failover destinations, that a cluster's row names.
+/// The maximum number of nodes, and of destinations, that a cluster's row names.
 const MAX_NAMED: usize = 3;
 /// The values of the `sort` query parameter, with their labels.
 const ORDERS: [(&str, &str); 4] =
@@ -182,6 +182,7 @@ fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
     }
     notes.extend(cluster.failover.as_ref().map(|failover| render_failover(failover, MAX_NAMED, params)));
     notes.extend(render_load_notices(cluster));
+    notes.extend(render_shed_destinations(cluster, MAX_NAMED, params));
     notes.extend(render_routing_notices(cluster));
     notes.extend(render_unused_reason(data, cluster));
     notes

@@ -1,11 +1,13 @@
-//! Renders a cluster's share of traffic, its load, and where its traffic went when it left rotation.
+//! Renders a cluster's share of traffic, its load, and where its traffic went when it left rotation or shed load.
 
 use maud::{Html, html};
 
 use super::DashboardParams;
 use super::format::{format_count, format_duration, format_percent};
 use super::health::ClusterUtilization;
-use steerdns_core::observability::shares::{ClusterFailover, ClusterShareBasis};
+use steerdns_core::observability::shares::{
+    ClusterFailover, ClusterShareBasis, FailoverDestination, format_destination_shares,
+};
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
 /// The reported utilization above which the load bar is highlighted.
@@ -48,13 +50,32 @@ pub(super) fn render_failover(failover: &ClusterFailover, limit: usize, params: 
         ClusterShareBasis::Queries => "Its queries now go to ",
         ClusterShareBasis::AddressSpace => "Its address space is now served by ",
     };
+    html! { (lead) (render_destinations(&failover.to, limit, params)) }
+}
+
+/// Like [`render_failover`], for the clients that `cluster` sheds. Returns `None` if there are none.
+pub(super) fn render_shed_destinations(
+    cluster: &ClusterStatus,
+    limit: usize,
+    params: &DashboardParams,
+) -> Option<Html> {
+    let destinations = cluster.shed_destinations();
+    if destinations.is_empty() {
+        return None;
+    }
+    Some(
+        html! { "Its shed clients go to " (render_destinations(destinations, limit, params)) ", estimated from address space" },
+    )
+}
+
+fn render_destinations(destinations: &[FailoverDestination], limit: usize, params: &DashboardParams) -> Html {
+    let shares = format_destination_shares(destinations);
     html! {
-        (lead)
-        @for (index, destination) in failover.to.iter().take(limit).enumerate() {
+        @for (index, (cluster, share)) in shares.iter().take(limit).enumerate() {
             @if index > 0 { ", " }
-            a href=(params.cluster_url(&destination.cluster)) { (destination.cluster) } " (" (format_percent(destination.fraction)) ")"
+            a href=(params.cluster_url(cluster)) { (cluster) } " (" (share) ")"
         }
-        @if failover.to.len() > limit { " and others" }
+        @if shares.len() > limit { " and others" }
     }
 }
 

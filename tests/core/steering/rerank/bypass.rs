@@ -1,13 +1,16 @@
 //! Compares what the status says about a cluster's clients with the answers that they get.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::displaced::DisplacementReason;
+use steerdns_core::authority::rerank::reports::NodeReports;
 use steerdns_core::health::quorum::{Quorum, QuorumPeer};
 use steerdns_core::observability::alert::condition::viewer_impact::{ViewerImpact, ViewerImpactAnalyzer};
 use steerdns_core::observability::alert::condition::{AlertKey, AlertKind, AlertLabel};
 use steerdns_core::observability::alert::summary::ActiveProblem;
+use steerdns_core::observability::series::sampler::{CounterReading, SeriesSampler};
 use steerdns_core::observability::status::{ClusterLoadStatus, ClusterStatus, ServerStatus};
 use steerdns_server::stats::ServerStats;
 
@@ -317,4 +320,24 @@ fn status_names_a_cluster_that_only_its_own_probe_region_cannot_reach() {
         assert_eq!(sin.count_nodes().in_rotation, 4, "{blind_region}");
         assert_eq!(sin.routing_notices(), notices, "{blind_region}");
     }
+}
+
+#[test]
+fn destinations_of_shed_clients_are_the_clusters_in_their_answers() {
+    let mut sim = start_sim("", "");
+    rerank_with_loads(&mut sim, &mut Reranker::default(), [1.3, 0.2, 0.2, 0.2], 30);
+    let shares = SeriesSampler::new(sim.now).take_sample(
+        &Mutex::default(),
+        &Arc::new(sim.snapshot.clone()),
+        CounterReading::default(),
+        &NodeReports::default(),
+        sim.now,
+        Duration::ZERO,
+    );
+
+    let destinations = &shares.shed_to["sin"];
+    let total: f64 = destinations.iter().map(|destination| destination.fraction).sum();
+    assert!((total - 1.0).abs() < 1e-9, "{destinations:?}");
+    assert!(count_by_cluster(&sim, 0).contains_key(&*destinations[0].cluster), "{destinations:?}");
+    assert!(!shares.shed_to.contains_key("fra"));
 }

@@ -1,6 +1,6 @@
 //! Selects the time series, labels and colors of each of the dashboard's graphs.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec};
 use crate::admin::dashboard::DashboardData;
@@ -11,6 +11,8 @@ use steerdns_core::observability::status::ClusterStatus;
 
 /// How many areas the graph of answers has at most. With more clusters, the last area combines the smallest.
 const MAX_STACKED_AREAS: usize = 9;
+/// How many destinations of a shedding cluster the graph of answers prefers to larger clusters.
+const MAX_FEATURED_DESTINATIONS: usize = 3;
 /// The number of hues that the style sheet defines.
 const HUE_COUNT: usize = 12;
 /// The number of shades of each hue, which distinguish clusters that have the same color on the map.
@@ -20,7 +22,8 @@ const SHADE_COUNT: usize = 3;
 /// probe latency.
 pub(super) fn build_server_charts(data: &DashboardData) -> (ChartSpec, Vec<ChartSpec>) {
     let view = &data.recorded.series;
-    let (largest, rest) = split_largest_clusters(&view.clusters);
+    let (largest, rest) =
+        split_largest_clusters(&view.clusters, &find_rebalanced_clusters(&data.status.clusters));
     let colors = choose_colors(data, largest.iter().map(|series| &*series.cluster));
     let mut layers = Vec::new();
     for (series, color) in largest.into_iter().zip(&colors) {
@@ -117,15 +120,34 @@ fn new_layer<T: Copy + Into<f64>>(
     ChartLayer { label: label.into(), color: color.into(), shape, link: None, values, current: None }
 }
 
-/// Returns the clusters with the highest peak rates, which are drawn individually, and the rest. The former
-/// are sorted by name, so that they keep their order between refreshes.
-fn split_largest_clusters(clusters: &[ClusterSeries]) -> (Vec<&ClusterSeries>, Vec<&ClusterSeries>) {
+/// Returns the clusters that shed clients, and those that get most of them.
+fn find_rebalanced_clusters(clusters: &[ClusterStatus]) -> HashSet<&str> {
+    let mut names = HashSet::new();
+    for cluster in clusters {
+        for destination in cluster.shed_destinations().iter().take(MAX_FEATURED_DESTINATIONS) {
+            names.extend([&*cluster.cluster, &*destination.cluster]);
+        }
+    }
+    names
+}
+
+/// Returns 0 if there are only gaps.
+pub(super) fn find_peak(values: &[Option<f32>]) -> f32 {
+    values.iter().flatten().copied().fold(0.0, f32::max)
+}
+
+/// Returns the `featured` clusters and those with the highest peak rates, which are drawn individually, and the rest.
+/// The former are sorted by name, so that they keep their order between refreshes.
+fn split_largest_clusters<'c>(
+    clusters: &'c [ClusterSeries],
+    featured: &HashSet<&str>,
+) -> (Vec<&'c ClusterSeries>, Vec<&'c ClusterSeries>) {
     // By its total, a small cluster that has just taken over from a large one would stay among the rest.
-    let peak =
-        |series: &ClusterSeries| series.answers_per_s.iter().flatten().copied().fold(0.0_f32, f32::max);
     let mut ranked: Vec<(f32, &ClusterSeries)> =
-        clusters.iter().map(|series| (peak(series), series)).collect();
+        clusters.iter().map(|series| (find_peak(&series.answers_per_s), series)).collect();
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0));
+    ranked.sort_by_key(|(_, series)| !featured.contains(&*series.cluster));
+
     let mut largest: Vec<&ClusterSeries> = ranked.into_iter().map(|(_, series)| series).collect();
     let rest =
         if largest.len() > MAX_STACKED_AREAS { largest.split_off(MAX_STACKED_AREAS - 1) } else { Vec::new() };
@@ -178,11 +200,16 @@ mod tests {
                 ..ClusterSeries::default()
             });
         }
-        let (largest, rest) = split_largest_clusters(&view.clusters);
+        let (largest, _) = split_largest_clusters(&view.clusters, &HashSet::from(["c01"]));
+        assert_eq!((&*largest[0].cluster, &*largest[1].cluster), ("c01", "c05"));
+        let (largest, rest) = split_largest_clusters(&view.clusters, &HashSet::new());
         let names: Vec<&str> = largest.iter().map(|series| &*series.cluster).collect();
         assert_eq!(names, ["c04", "c05", "c06", "c07", "c08", "c09", "c10", "c11"]);
         assert_eq!(sum_answers(&view, &rest), [Some(6.0), None, Some(0.0)]);
-        assert!(split_largest_clusters(&view.clusters[..9]).1.is_empty(), "a single cluster keeps its name");
+        assert!(
+            split_largest_clusters(&view.clusters[..9], &HashSet::new()).1.is_empty(),
+            "a single cluster keeps its name"
+        );
 
         // c00 takes over from c11 in the last step.
         for series in &mut view.clusters {
@@ -190,7 +217,7 @@ mod tests {
         }
         view.clusters[0].answers_per_s[99] = Some(0.0);
         view.clusters[11].answers_per_s[99] = Some(11.0);
-        let (largest, _) = split_largest_clusters(&view.clusters);
+        let (largest, _) = split_largest_clusters(&view.clusters, &HashSet::new());
         assert_eq!((&*largest[0].cluster, &*largest[7].cluster), ("c00", "c11"));
     }
 }
