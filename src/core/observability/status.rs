@@ -24,6 +24,7 @@ pub use self::inventory::InventoryStatus;
 use super::alert::condition::AlertLabel;
 use super::alert::condition::viewer_impact::ViewerImpact;
 use super::alert::condition::withdrawal::Withdrawal;
+use crate::authority::plan::Plan;
 use crate::observability::alert::summary::{ActiveProblem, ProblemSummary};
 use crate::observability::shares::QueryShareWindow;
 
@@ -79,6 +80,9 @@ pub struct ServerStatus {
     pub clusters: Vec<ClusterStatus>,
     /// The demand that exceeds the capacity of all eligible clusters.
     pub capacity_short: f64,
+    /// Present only with load balancing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load_thresholds: Option<LoadThresholds>,
     /// The overrides that operators set at runtime.
     pub overrides: Vec<OverrideStatus>,
     /// The changed settings of steerdns.toml that take effect only after a restart, such as `listen`.
@@ -91,6 +95,21 @@ pub struct ServerStatus {
     pub unusable: Vec<FileFaultStatus>,
     /// The nameservers of the fleet; `null` if the server is not in a fleet.
     pub fleet: Value,
+}
+
+/// `low` and `high` in `[balance]`, as fractions of capacity.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct LoadThresholds {
+    pub low: f64,
+    pub high: f64,
+}
+
+impl LoadThresholds {
+    /// Returns `None` without load balancing.
+    pub fn from_plan(plan: &Plan) -> Option<LoadThresholds> {
+        let watermarks = plan.balance?.watermarks;
+        Some(LoadThresholds { low: watermarks.low(), high: watermarks.high() })
+    }
 }
 
 /// The engine that answers UDP queries.

@@ -100,6 +100,7 @@ impl ServerStats {
             services: service_statuses(snapshot),
             clusters,
             capacity_short: snapshot.rank_adjustments.shortage,
+            load_thresholds: status::LoadThresholds::from_plan(plan),
             overrides: self.override_statuses(snapshot, now),
             restart_required: self.state.listeners.pending_restart(),
             unwritten: file_fault_statuses(&self.state.write_errors.faults()),

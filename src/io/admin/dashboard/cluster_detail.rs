@@ -3,7 +3,7 @@
 use maud::{Html, html};
 
 use super::clusters::render_unused_reason;
-use super::format::{format_count, render_message};
+use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
@@ -66,6 +66,8 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
     let params = &data.params;
     let count = cluster.count_nodes();
     let sources = find_sources(&data.status.clusters, &cluster.cluster);
+    let loads = cluster.targets.iter().filter_map(|target| Some((&*target.node, target.load?)));
+    let fullest = loads.max_by(|a, b| a.1.total_cmp(&b.1));
 
     html! {
         dl {
@@ -87,6 +89,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
                 dd {
                     (render_load(utilization))
                     @if let Some(notices) = render_load_notices(cluster) { p { (notices) } }
+                    @if let Some((node, load)) = fullest { p { "Fullest node: " (node) ", " (format_percent(load)) " used" } }
                     @if let Some(destinations) = render_shed_destinations(cluster, usize::MAX, params) { p { (destinations) } }
                 }
             }

@@ -117,7 +117,9 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     let clusters = || rows.iter().map(|row| row.cluster);
     let loads =
         clusters().map(|cluster| ClusterUtilization::from_cluster(cluster).map_or_default(render_load));
-    let timelines = clusters().map(|cluster| graphs::render_cluster_timeline(data, cluster));
+    let timelines = clusters().map(|cluster| {
+        html! { (graphs::render_load_history(data, cluster)) (graphs::render_cluster_timeline(data, cluster)) }
+    });
     let controls = clusters().map(|cluster| actions::render_cluster_actions(data, cluster));
     let columns = [
         OptionalColumn::new("Load", "load", loads),

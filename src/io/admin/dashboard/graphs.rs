@@ -21,7 +21,7 @@ pub(super) use self::marks::is_override_of;
 pub(super) use self::timeline::{render_cluster_timeline, render_node_timeline};
 
 use self::axes::TimeAxis;
-use self::chart::render_chart;
+use self::chart::{render_chart, render_sparkline};
 use super::format::format_duration;
 use super::{DashboardData, DashboardParams, render_heading};
 use crate::admin::backend::AdminBackend;
@@ -33,6 +33,8 @@ use steerdns_core::observability::status::ClusterStatus;
 
 /// The shortest automatic period, two minutes, so that the first samples are not stretched across the graph.
 const MIN_AUTO_STEPS: usize = 12;
+/// The maximum number of points in a table row's line of load. Beyond that, neighboring steps are combined.
+const MAX_SPARKLINE_POINTS: usize = 60;
 
 /// A period that the graphs can show.
 #[derive(Clone, Copy, PartialEq)]
@@ -127,6 +129,10 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
         Some(cluster) => panels::build_cluster_charts(data, &cluster.cluster),
         None => panels::build_server_charts(data),
     };
+    let load = match cluster {
+        Some(cluster) => panels::build_cluster_load_chart(data, cluster),
+        None => panels::build_server_load_chart(data),
+    };
     let filter = cluster.map_or_else(String::new, |cluster| format!("&cluster={}", cluster.cluster));
 
     html! {
@@ -141,6 +147,7 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
                     }
                 }
             }
+            @if let Some(load) = &load { (render_chart(load, axis, &html! {})) }
             (render_chart(&answers, axis, &marks::render_chart_marks(data, cluster)))
             (timeline::render_timelines(data, cluster))
             div.graph-row {
@@ -148,6 +155,24 @@ pub(super) fn render_graphs(data: &DashboardData, cluster: Option<&ClusterStatus
             }
         }
     }
+}
+
+/// Renders how the load of `cluster` developed, for its row. Renders nothing if it stayed below all thresholds.
+pub(super) fn render_load_history(data: &DashboardData, cluster: &ClusterStatus) -> Html {
+    let Some(series) = data.recorded.find_cluster(&cluster.cluster) else { return html! {} };
+    let mut thresholds = panels::list_load_thresholds(&data.status);
+    let peak = f64::from((100.0 * panels::find_peak(&series.load)).round());
+    if thresholds.iter().all(|threshold| peak < threshold.value) {
+        return html! {};
+    }
+
+    let mut percents = Vec::new();
+    for steps in series.load.chunks(series.load.len().div_ceil(MAX_SPARKLINE_POINTS).max(1)) {
+        let highest = steps.iter().flatten().copied().reduce(f32::max);
+        percents.push(highest.map(|load| 100.0 * f64::from(load)));
+    }
+    let description = format!("Load of {}: up to {peak}%", cluster.cluster);
+    render_sparkline(&percents, thresholds.pop().as_slice(), &description)
 }
 
 #[cfg(test)]

@@ -23,6 +23,15 @@ pub(super) struct ChartSpec {
     pub(super) quantity: ChartQuantity,
     /// The areas among these are stacked from the bottom up.
     pub(super) layers: Vec<ChartLayer>,
+    pub(super) thresholds: Vec<ChartThreshold>,
+}
+
+/// A dashed line across the plot.
+pub(super) struct ChartThreshold {
+    pub(super) label: &'static str,
+    /// The CSS class that selects the color.
+    pub(super) color: &'static str,
+    pub(super) value: f64,
 }
 
 /// What kind of values a graph shows.
@@ -32,6 +41,8 @@ pub(super) enum ChartQuantity {
     Continuous,
     /// A number of nodes. A longer period is summarized by its minimum, so that an outage stays visible.
     NodeCount,
+    /// A load. A longer period is summarized by its maximum.
+    Load,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +60,7 @@ pub(super) struct ChartLayer {
     pub(super) link: Option<String>,
     /// One value for each step of the time axis. `None` is a gap.
     pub(super) values: Vec<Option<f64>>,
-    /// The value for the legend, if the step in progress has an earlier minimum instead.
+    /// The value for the legend, if the step in progress has an earlier minimum or maximum instead.
     pub(super) current: Option<f64>,
 }
 
@@ -65,7 +76,7 @@ impl ChartLayer {
         fields.collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the average or minimum, depending on `quantity`. Ignores gaps, and returns `None` if there is
+    /// Returns the average, minimum or maximum, depending on `quantity`. Ignores gaps, and returns `None` if there is
     /// nothing else.
     fn summarize(&self, steps: Range<usize>, quantity: ChartQuantity) -> Option<f64> {
         let values = self.values.get(steps)?.iter().flatten().copied();
@@ -73,6 +84,7 @@ impl ChartLayer {
             (_, 0) => None,
             (ChartQuantity::Continuous, count) => Some(values.sum::<f64>() / count as f64),
             (ChartQuantity::NodeCount, _) => values.reduce(f64::min),
+            (ChartQuantity::Load, _) => values.reduce(f64::max),
         }
     }
 }
@@ -85,8 +97,11 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) ->
     let (min_interval, summary_name) = match chart.quantity {
         ChartQuantity::Continuous => (0.001, "average"),
         ChartQuantity::NodeCount => (1.0, "minimum"),
+        ChartQuantity::Load => (1.0, "maximum"),
     };
-    let ticks = value_ticks(peak.unwrap_or(0.0), min_interval);
+    let highest =
+        chart.thresholds.iter().map(|threshold| threshold.value).fold(peak.unwrap_or(0.0), f64::max);
+    let ticks = value_ticks(highest, min_interval);
     let top = ticks.last().copied().unwrap_or(1.0);
 
     let summaries = summarize_periods(chart, axis);
@@ -104,7 +119,7 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) ->
             h3 { (chart.title) }
             svg.graph-plot role="img" tabindex="0" aria-label=(description) {
                 @for tick in &ticks {
-                    @let y = format!("{:.1}%", 100.0 * (1.0 - tick / top).max(0.0));
+                    @let y = format_height(*tick, top);
                     line.graph-grid x2="100%" y1=(y) y2=(y) {}
                     text.graph-y x="-6" y=(y) dy="4" { (format_tick(*tick)) }
                 }
@@ -118,6 +133,7 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) ->
                         path class={ (shape) " " (layer.color) } d=(trace_outline(outline, top, layer.shape)) {}
                     }
                 }
+                (render_thresholds(&chart.thresholds, top))
                 @if peak.is_none() { text.graph-x x="50%" y="42%" { "No data for this period" } }
                 g.graph-periods {
                     @for (steps, values) in &summaries {
@@ -131,7 +147,7 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) ->
                 }
                 (overlay)
             }
-            (render_legend(&chart.layers))
+            (render_legend(chart))
             details.graph-table {
                 summary { "Table" }
                 div.graph-scroll tabindex="0" role="group" aria-label=(chart.title) { table {
@@ -148,18 +164,54 @@ pub(super) fn render_chart(chart: &ChartSpec, axis: TimeAxis, overlay: &Html) ->
     }
 }
 
+/// Renders `values` as a small line without axes. `description` is its text alternative.
+pub(super) fn render_sparkline(
+    values: &[Option<f64>],
+    thresholds: &[ChartThreshold],
+    description: &str,
+) -> Html {
+    let limits = thresholds.iter().map(|threshold| threshold.value);
+    let top = values.iter().flatten().copied().chain(limits).fold(1.0, f64::max);
+    html! {
+        svg.sparkline role="img" aria-label=(description) {
+            title { (description) }
+            (render_thresholds(thresholds, top))
+            svg viewBox={ "0 0 " (values.len()) " " (PLOT_HEIGHT) } preserveAspectRatio="none" {
+                path.graph-line.graph-accent d=(trace_outline(values, top, ChartShape::Line)) {}
+            }
+        }
+    }
+}
+
+fn render_thresholds(thresholds: &[ChartThreshold], top: f64) -> Html {
+    html! {
+        @for threshold in thresholds {
+            @let y = format_height(threshold.value, top);
+            line class={ "graph-threshold " (threshold.color) } x2="100%" y1=(y) y2=(y) {}
+        }
+    }
+}
+
+/// Returns the vertical position of `value` in a plot whose upper edge has the value `top`.
+fn format_height(value: f64, top: f64) -> String {
+    format!("{:.1}%", 100.0 * (1.0 - value / top).max(0.0))
+}
+
 /// Renders the legend of a graph, with the latest value of each time series. It also carries all values for
 /// the cursor of `graphs.js`.
-fn render_legend(layers: &[ChartLayer]) -> Html {
+fn render_legend(chart: &ChartSpec) -> Html {
     html! {
         ul.graph-legend {
-            @for layer in layers {
+            @for layer in &chart.layers {
                 li data-values=(layer.join_values()) {
                     span class={ "graph-key " (layer.color) @if layer.shape == ChartShape::Line { " graph-thin" } } {}
                     @if let Some(link) = &layer.link { a.graph-name href=(link) { (layer.label) } }
                     @else { span.graph-name { (layer.label) } }
                     " " b { (format_value(layer.latest_value())) }
                 }
+            }
+            @for threshold in &chart.thresholds {
+                li { span class={ "graph-key graph-dashed " (threshold.color) } {} (threshold.label) " " (format_plain(threshold.value)) "%" }
             }
         }
     }

@@ -2,17 +2,19 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec};
+use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec, ChartThreshold};
 use crate::admin::dashboard::DashboardData;
 use crate::admin::dashboard::map::assign_hues;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::series::view::{ClusterSeries, RcodeSeries, SeriesView};
-use steerdns_core::observability::status::ClusterStatus;
+use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
 /// How many areas the graph of answers has at most. With more clusters, the last area combines the smallest.
 const MAX_STACKED_AREAS: usize = 9;
 /// How many destinations of a shedding cluster the graph of answers prefers to larger clusters.
 const MAX_FEATURED_DESTINATIONS: usize = 3;
+/// How many clusters the graph of load shows. More lines could not be told apart.
+const MAX_LOAD_LINES: usize = 6;
 /// The number of hues that the style sheet defines.
 const HUE_COUNT: usize = 12;
 /// The number of shades of each hue, which distinguish clusters that have the same color on the map.
@@ -65,6 +67,76 @@ pub(super) fn build_cluster_charts(data: &DashboardData, name: &str) -> (ChartSp
     (new_chart("graph-answers", "Answers per second", vec![layer]), others)
 }
 
+/// Returns the graph of the clusters with the highest peaks of load, or `None` if no load was reported.
+pub(super) fn build_server_load_chart(data: &DashboardData) -> Option<ChartSpec> {
+    let reporting =
+        data.recorded.series.clusters.iter().filter(|series| series.load.iter().any(Option::is_some));
+    let mut ranked: Vec<(f32, &ClusterSeries)> =
+        reporting.map(|series| (find_peak(&series.load), series)).collect();
+    if ranked.is_empty() {
+        return None;
+    }
+
+    let title = if ranked.len() > MAX_LOAD_LINES {
+        "Load in % of capacity, for the fullest clusters"
+    } else {
+        "Load in % of capacity, by cluster"
+    };
+    ranked.sort_by(|a, b| b.0.total_cmp(&a.0));
+    ranked.truncate(MAX_LOAD_LINES);
+    ranked.sort_by(|a, b| a.1.cluster.cmp(&b.1.cluster));
+
+    let colors = choose_colors(data, ranked.iter().map(|(_, series)| &*series.cluster));
+    let mut layers = Vec::new();
+    for ((_, series), color) in ranked.into_iter().zip(&colors) {
+        let cluster = data.status.clusters.iter().find(|cluster| cluster.cluster == series.cluster);
+        let current = cluster.and_then(|cluster| cluster.reported_load);
+        let mut layer = new_load_layer(&series.cluster, color, &series.load, current);
+        layer.link = cluster.map(|cluster| data.params.cluster_url(&cluster.cluster));
+        layers.push(layer);
+    }
+    Some(new_load_chart(title, layers, &data.status))
+}
+
+/// Returns `None` if the cluster has reported no load.
+pub(super) fn build_cluster_load_chart(data: &DashboardData, cluster: &ClusterStatus) -> Option<ChartSpec> {
+    let series = data.recorded.find_cluster(&cluster.cluster)?;
+    if series.load.iter().all(Option::is_none) {
+        return None;
+    }
+
+    let fullest = cluster.targets.iter().filter_map(|target| target.load).reduce(f64::max);
+    let layers = vec![
+        new_load_layer("fullest node", "graph-ink", &series.fullest_node_load, fullest),
+        new_load_layer("cluster", "graph-accent", &series.load, cluster.reported_load),
+    ];
+    Some(new_load_chart("Load in % of capacity", layers, &data.status))
+}
+
+/// Returns the thresholds of load balancing in percent, lowest first, or else the capacity.
+pub(super) fn list_load_thresholds(status: &ServerStatus) -> Vec<ChartThreshold> {
+    let Some(thresholds) = status.load_thresholds else {
+        return vec![ChartThreshold { label: "capacity", color: "graph-bad", value: 100.0 }];
+    };
+    vec![
+        ChartThreshold { label: "low threshold", color: "graph-warn", value: 100.0 * thresholds.low },
+        ChartThreshold { label: "high threshold", color: "graph-bad", value: 100.0 * thresholds.high },
+    ]
+}
+
+fn new_load_chart(title: &'static str, layers: Vec<ChartLayer>, status: &ServerStatus) -> ChartSpec {
+    let thresholds = list_load_thresholds(status);
+    ChartSpec { id: "graph-load", title, quantity: ChartQuantity::Load, layers, thresholds }
+}
+
+/// `loads` and `current` are fractions of capacity.
+fn new_load_layer(label: &str, color: &str, loads: &[Option<f32>], current: Option<f64>) -> ChartLayer {
+    let percents: Vec<Option<f32>> =
+        loads.iter().map(|load| load.map(|load| (100.0 * load).round())).collect();
+    let current = current.map(|load| (100.0 * load).round());
+    ChartLayer { current, ..new_layer(label, color, ChartShape::Line, &percents) }
+}
+
 /// Returns the graph of responses per second by response code. Omits error codes that did not occur.
 fn build_rcode_chart(responses: &[RcodeSeries]) -> ChartSpec {
     let is_shown = |series: &&RcodeSeries| {
@@ -107,7 +179,7 @@ fn build_latency_chart(probe_ms: &[Option<f32>]) -> ChartSpec {
 }
 
 fn new_chart(id: &'static str, title: &'static str, layers: Vec<ChartLayer>) -> ChartSpec {
-    ChartSpec { id, title, quantity: ChartQuantity::Continuous, layers }
+    ChartSpec { id, title, quantity: ChartQuantity::Continuous, layers, thresholds: Vec::new() }
 }
 
 fn new_layer<T: Copy + Into<f64>>(
