@@ -262,3 +262,27 @@ fn shedding_cluster_shows_destinations_that_add_up_to_100_percent() {
     }
     assert!(render(&status, "cluster=jkt").contains(">sin</a> (46% of its shed clients)"));
 }
+
+#[test]
+fn cluster_that_sheds_or_has_an_overloaded_node_needs_attention() {
+    let cluster = |name: &str, second_node: &str, first_load: f64, shed_share: f64| {
+        let mut cluster = cluster_json(name, "asia", &["up", second_node]);
+        cluster["load"] = json!({ "capacity": 1.0, "known": true, "shed_share": shed_share });
+        cluster["reported_load"] = 0.9.into();
+        cluster["targets"][0]["load"] = first_load.into();
+        cluster
+    };
+    let mut status = json!({ "clusters": [
+        cluster("bkk", "down", 1.5, 0.0),
+        cluster("fra", "up", 0.9, 0.0),
+        cluster("jkt", "up", 1.5, 0.0),
+        cluster("sgn", "up", 0.9, 0.5),
+        cluster("sin", "up", 1.0, 0.98),
+    ] });
+    status["clusters"][3]["load"]["returning"] = true.into();
+    status["clusters"][4]["targets"][1]["override"] = json!({ "verdict": "drain", "why": "disk" });
+
+    for query in ["state=overloaded", "state=problems"] {
+        assert_eq!(listed(&render(&status, query), "cluster"), ["bkk", "jkt", "sin"], "{query}");
+    }
+}

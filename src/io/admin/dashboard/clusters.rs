@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use maud::{Html, html};
 
 use super::format::{format_count, format_number, render_message};
-use super::health::{ClusterUtilization, HealthBadge, HealthCategory};
+use super::health::{ClusterUtilization, HealthBadge, HealthCategory, describe_overload};
 use super::list::{
     ListPage, OptionalColumn, SearchTerms, matches_state, render_filter_buttons, render_search_field,
     render_select, render_state_select,
@@ -51,7 +51,9 @@ fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Ve
     for cluster in &status.clusters {
         let badge = HealthBadge::from_cluster(cluster);
         let region = cluster.region.as_deref().unwrap_or_default();
-        if !matches_state(params, badge.category) || !["", region].contains(&wanted_region) {
+        let has_state = matches_state(params, badge.category)
+            || matches_state(params, HealthCategory::Overloaded) && describe_overload(cluster).is_some();
+        if !has_state || !["", region].contains(&wanted_region) {
             continue;
         }
 

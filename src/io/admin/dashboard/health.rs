@@ -1,5 +1,7 @@
 //! Decides how the dashboard labels, sorts and filters a cluster or node, from its health and its load.
 
+use std::collections::HashSet;
+
 use maud::Html;
 
 use super::format::format_percent;
@@ -19,7 +21,7 @@ pub(super) enum HealthCategory {
     Down,
     /// Partially down, suspect, or healthy but not back in rotation.
     Degraded,
-    /// Healthy, but with more load than capacity.
+    /// Healthy, but with more load than it can carry.
     Overloaded,
     /// Partially or completely removed from rotation on purpose.
     Drained,
@@ -54,13 +56,10 @@ pub(super) struct HealthBadge {
 impl HealthBadge {
     /// Shows an overload instead of `up` if `utilization` exceeds the capacity.
     pub(super) fn new(state: DisplayState, utilization: Option<ClusterUtilization>) -> HealthBadge {
-        let overload_label = match utilization.filter(|utilization| utilization.is_overloaded()) {
-            Some(ClusterUtilization::Reported(_)) => Some("overloaded"),
-            Some(_) => Some("may be overloaded"),
-            None => None,
-        };
-        if let (DisplayState::Up, Some(label)) = (state, overload_label) {
-            return HealthBadge { category: HealthCategory::Overloaded, icon: "doubt", label };
+        if let (DisplayState::Up, Some(label)) =
+            (state, utilization.and_then(ClusterUtilization::overload_label))
+        {
+            return HealthBadge::overloaded(label);
         }
         let (category, icon) = match state {
             DisplayState::Up => (HealthCategory::Healthy, "up"),
@@ -91,13 +90,37 @@ impl HealthBadge {
             DisplayState::Up if cluster.held_back_s.is_some() => degraded("awaiting failback"),
             DisplayState::Up if cluster.client_limit.is_some() => degraded("clients limited"),
             DisplayState::Up if cluster.failover.is_some() => degraded("out of rotation"),
-            state => HealthBadge::new(state, ClusterUtilization::from_cluster(cluster)),
+            state @ (DisplayState::Up | DisplayState::PartlyOut) => {
+                describe_overload(cluster).map_or(HealthBadge::new(state, None), HealthBadge::overloaded)
+            }
+            state => HealthBadge::new(state, None),
         }
+    }
+
+    fn overloaded(label: &'static str) -> HealthBadge {
+        HealthBadge { category: HealthCategory::Overloaded, icon: "doubt", label }
     }
 
     pub(super) fn to_markup(self) -> Html {
         render_state(self.icon, self.label)
     }
+}
+
+/// Returns a label if the cluster or one of its nodes is above capacity, or would be without shedding.
+pub(super) fn describe_overload(cluster: &ClusterStatus) -> Option<&'static str> {
+    if let Some(label) =
+        ClusterUtilization::from_cluster(cluster).and_then(ClusterUtilization::overload_label)
+    {
+        return Some(label);
+    }
+    if cluster.load.as_ref().is_some_and(|load| load.known && load.shed_share > 0.0 && !load.returning) {
+        return Some("shedding load");
+    }
+
+    let targets = cluster.targets.iter().filter(|target| target.load >= Some(OVERLOAD_UTILIZATION));
+    let overloaded: HashSet<&str> = targets.map(|target| &*target.node).collect();
+    let has_overloaded_node = cluster.nodes_in_rotation().any(|node| overloaded.contains(&*node.node));
+    has_overloaded_node.then_some("partially overloaded")
 }
 
 /// The load of a cluster or node as a fraction of its capacity. Above 1 it is overloaded.
@@ -141,6 +164,14 @@ impl ClusterUtilization {
 
     pub(super) fn is_overloaded(self) -> bool {
         self.fraction() >= OVERLOAD_UTILIZATION
+    }
+
+    fn overload_label(self) -> Option<&'static str> {
+        match self {
+            _ if !self.is_overloaded() => None,
+            ClusterUtilization::Reported(_) => Some("overloaded"),
+            _ => Some("may be overloaded"),
+        }
     }
 
     /// Marks estimates as such. Returns a dash if there is no capacity.
