@@ -3,6 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
@@ -11,6 +12,8 @@ use crate::support::fixture::{
     GERMANY, SERVER_TOML, SINGAPORE, ServerFixture, fetch_status, resolve_play, wait_for_verdict,
 };
 use crate::support::server_process::{ServerProcess, TEST_TIMEOUT, wait_until};
+use steerdns_core::base::time::format_rfc3339;
+use steerdns_io::clock::unix_now;
 
 pub(crate) const OPERATE_TOKEN: &str = "0123456789abcdef-operate";
 const READ_TOKEN: &str = "0123456789abcdef-read";
@@ -112,7 +115,7 @@ fn drain_and_clear_are_predicted_applied_and_audited() {
     // The user comes from the token, whatever the form claims.
     submit_form(&server, &format!("{DRAIN_SIN}&for=2h&who=bob")).assert_page(200, &["drain for 2h"]);
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
-    assert!(server.admin_get("/").contains("href=\"/action?action=clear&amp;target=sin\""));
+    assert!(server.admin_get("/").contains("href=\"/action?action=clear&amp;target=sin&amp;at=now\""));
     fetch_form(&server, "drain", "fra").assert_page(200, &["<p class=\"warning\">"]);
     fetch_form(&server, "clear", "sin").assert_page(200, &["<td>fra</td><td>sin</td>", "new kernel"]);
     submit_form(&server, "action=clear&target=sin&why=+").assert_page(422, &["a reason is required"]);
@@ -131,6 +134,22 @@ fn drain_and_clear_are_predicted_applied_and_audited() {
         ]
     );
     assert_no_overrides_or_leaks(&server);
+}
+
+#[test]
+fn clear_that_is_confirmed_twice_keeps_a_scheduled_window() {
+    let fixture = fixture_with_tokens("");
+    let server = fixture.start_warm_server();
+    let start = format_rfc3339(unix_now() + Duration::from_hours(24));
+    server.cli_stdout(&["drain", "sin", "--at", &start, "--duration", "1h", "--reason", "window"]);
+
+    // The second form is that of "Fail back".
+    for fields in ["action=clear&target=sin&at=now&why=done", "action=clear&target=sin&why=done"] {
+        server.cli_stdout(&["drain", "sin", "--reason", "new disk"]);
+        submit_form(&server, fields).assert_page(200, &["override cleared"]);
+        assert_ne!(submit_form(&server, fields).status, 200);
+        assert_eq!(fetch_status(&server)["overrides"][0]["why"], "window");
+    }
 }
 
 #[test]
@@ -154,7 +173,7 @@ fn invalid_input_is_explained_and_changes_nothing() {
     submit_form(&server, &format!("action=drain&target=sin&why={OPERATE_TOKEN}"))
         .assert_page(422, &["the reason must not contain the token"]);
     submit_form(&server, "action=down&target=sin&why=x").assert_page(400, &[]);
-    fetch_form(&server, "clear", "sin").assert_page(422, &["no overrides are set"]);
+    fetch_form(&server, "clear", "sin").assert_page(422, &["no overrides are in effect"]);
     fetch_form(&server, "drain", "nowhere").assert_page(422, &["nowhere"]);
     fetch_form(&server, "drain", "%3Cimg%3E").assert_page(422, &["&lt;img&gt;"]);
     send(&server, "GET /action?result=1", "", "").assert_page(404, &[]);

@@ -23,6 +23,7 @@ impl ServerHandle {
             verdict: action.keyword().into(),
             why: "preview".into(),
             at: at.into(),
+            keep_scheduled: action == OverrideAction::Clear && at.is_empty(),
             ..OverrideRequest::default()
         };
         let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;

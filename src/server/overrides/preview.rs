@@ -84,7 +84,9 @@ pub(crate) fn simulate_change(
 ) -> Result<SimulatedOverride, AdminError> {
     let (change, effect) = prepare_change(publisher, change)?;
     let mut notes = describe_existing_overrides(publisher, &change);
-    if let OverrideChange::Clear(target, _) = &change {
+    if let OverrideChange::Clear(target, scope) = &change
+        && scope.releases_failback()
+    {
         let released = publisher.releasable_clusters(target).into_iter().take(MAX_LISTED_CLUSTERS);
         notes.extend(released.map(|id| {
             let cluster = publisher.plan().inventory.cluster(id);

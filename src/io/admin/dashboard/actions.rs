@@ -51,21 +51,23 @@ pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStat
     html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
 }
 
-/// Renders a link to drain `target` unless an override already keeps it out of rotation, and one to clear its
-/// override or, if it `awaits_failback`, to return its clients.
+/// Renders a link to drain `target` unless an override already keeps it out of rotation, one to clear its
+/// override and, if it `awaits_failback`, one to return its clients.
 fn render_target_actions(
     data: &DashboardData,
     target: &str,
     state: DisplayState,
     awaits_failback: bool,
 ) -> Html {
-    let has_override = data.status.overrides.iter().any(|entry| entry.target == target);
+    // Active overrides are listed before scheduled ones.
+    let entry = data.status.overrides.iter().find(|entry| entry.target == target);
+    let has_active_override = entry.is_some_and(|entry| entry.begins_in_s.is_none());
     let can_drain = !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused);
     html! {
         @if data.has_operate_token {
             @if can_drain { (render_link(OverrideAction::Drain, "Drain", target, None)) }
-            @if has_override { (render_link(OverrideAction::Clear, "Clear", target, None)) }
-            @else if awaits_failback { (render_link(OverrideAction::Clear, "Fail back", target, None)) }
+            @if let Some(entry) = entry { (render_override_actions(data, entry)) }
+            @if awaits_failback && !has_active_override { (render_link(OverrideAction::Clear, "Fail back", target, None)) }
         }
     }
 }

@@ -186,7 +186,9 @@ fn to_api_params(form: &ActionForm) -> Map<String, Value> {
     if form.action == OverrideAction::Drain {
         params.insert("for".into(), form.duration.as_str().into());
         params.insert("yes".into(), form.is_confirmed.into());
-    } else if !form.start.is_empty() {
+    } else if form.start.is_empty() {
+        params.insert("keep_scheduled".into(), true.into());
+    } else {
         params.insert("at".into(), form.start.as_str().into());
     }
     params

@@ -30,6 +30,7 @@ pub(crate) struct ActionForm {
     /// The node selector, such as `sin/sin-1`.
     pub(crate) target: String,
     /// Selects one override to clear, as [`OverrideRequest::at`](crate::admin::requests::OverrideRequest::at) does.
+    /// If empty, a clear keeps all scheduled overrides.
     pub(crate) start: String,
     pub(crate) reason: String,
     /// How long a drain lasts, such as `2h`. If empty, it lasts until it is cleared.
