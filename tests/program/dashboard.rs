@@ -371,7 +371,7 @@ fn simultaneous_events_of_a_cluster_are_merged() {
         alert,
         verdict(200_000, "sin-1", "edge", "up"),
         verdict(200_001, "sin-1", "ingest", "up"),
-        verdict(400_000, "sin-2", "edge", "up"),
+        verdict(240_000, "sin-2", "edge", "up"),
     ];
     let page = render_dashboard(&DashboardData { events, ..empty_view() }).into_string();
     let events = text_between(&page, "<ol class=\"events\">", "</ol>");

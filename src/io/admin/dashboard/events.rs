@@ -22,8 +22,9 @@ pub const MAX_DASHBOARD_EVENTS: usize = 2000;
 /// How many rows a page of the list has.
 const MAX_ROWS: usize = 25;
 
-/// Nodes of one cluster share a row if their verdicts change within this time for the same reason.
-const GROUPING_WINDOW_MS: u64 = 60_000;
+/// Nodes of one cluster share a row if their verdicts change within this time for the same reason. A row shows
+/// only one time, so this allows for little more than the spread of their probes.
+const GROUPING_WINDOW_MS: u64 = 10_000;
 /// An override's event and its entry in the history are at most this far apart.
 const SAME_OVERRIDE_MS: u64 = 5000;
 /// How many nodes a row lists by name.
