@@ -306,6 +306,8 @@ pub struct NameserverStatus {
     pub heard_s_ago: Option<u64>,
     /// How many operator changes the nameserver is missing.
     pub lacks: u64,
+    /// The entries of [`FleetStatus::differ`] in which this nameserver is the exception.
+    pub differs: Vec<String>,
     /// How many overrides apply only to the nameserver.
     pub local_overrides: usize,
     /// How far the nameserver's clock is ahead of this server's.

@@ -171,8 +171,8 @@ fn problems_have_pages_and_a_search() {
 #[test]
 fn unreachable_nameservers_come_first_and_differences_are_named() {
     let servers = json!([
-        { "server": "ns1", "heard": true, "settings": "a", "version": "0.2.0" },
-        { "server": "ns2", "heard": true, "settings": "b", "lacks": 2, "version": "0.1.0" },
+        { "server": "ns1", "heard": true, "version": "0.2.0" },
+        { "server": "ns2", "heard": true, "differs": ["files"], "lacks": 2, "version": "0.1.0" },
         { "server": "ns3", "heard": false },
     ]);
     let page = render(&json!({ "fleet": { "differ": ["files"], "servers": servers } }), "");
@@ -182,6 +182,12 @@ fn unreachable_nameservers_come_first_and_differences_are_named() {
     assert!(rows[2].contains("this nameserver"), "{}", rows[2]);
     assert!(rows[3].contains("0.1.0") && rows[3].contains("behind by 2 changes, different configuration"));
     assert!(!rows[0].contains("Probe region"), "an empty column is omitted");
+
+    let tile = text_between(&page, "Reachable nameservers", "</div>");
+    assert!(
+        tile.contains(">ns3: unreachable<") && tile.contains(">ns2: behind by") && !tile.contains("ns1"),
+        "{tile}"
+    );
 }
 
 #[test]
@@ -194,7 +200,7 @@ fn fleet_with_local_overrides_is_not_shown_as_in_sync() {
     let page = render_fleet(0, 0);
     assert!(page.contains(">in sync<") && !page.contains("Out of sync") && !page.contains("local override"));
     for (page, row) in [(render_fleet(2, 0), 1), (render_fleet(0, 2), 2)] {
-        assert!(page.contains("<a href=\"#fleet\">Out of sync</a>"), "{page}");
+        assert!(page.contains(&format!(">ns{row}: 2 local overrides</a>")), "{page}");
         let section = text_between(&page, "<section id=\"fleet\"", "</section>");
         let rows: Vec<&str> = section.split("<tbody").collect();
         assert!(rows[0].contains("Out of sync: local overrides."), "{section}");

@@ -163,8 +163,12 @@ impl LocalMember {
     pub fn status_json(&self, digests: &RecordDigests, now: Instant) -> Value {
         let records = format!("{:016x}", digests.local);
         let differing = self.differing_records(digests, now);
+        let differences = self.list_differences(&differing, now);
         let row = |name: &str, region: &str, summary: &MemberSummary| {
             let mut json = json!(summary);
+            if let Some(aspects) = differences.get(name) {
+                json["differs"] = json!(aspects);
+            }
             if let Some(fields) = json.as_object_mut() {
                 fields.remove("effective_settings");
             }
@@ -291,6 +295,28 @@ impl LocalMember {
             report(AlertKind::FleetDiffers, (AlertLabel::Difference, "records".into()), age, summary);
         }
         conditions
+    }
+
+    /// Returns the aspects for which the alerts would name each member. `records` is the result of `differing_records`.
+    fn list_differences(
+        &self,
+        records: &BTreeMap<Arc<str>, String>,
+        now: Instant,
+    ) -> BTreeMap<Arc<str>, BTreeSet<&'static str>> {
+        let mut differences: BTreeMap<Arc<str>, BTreeSet<&'static str>> = BTreeMap::new();
+        for (aspect, _, values) in ASPECTS {
+            if !self.divergence.aspects.contains_key(aspect) {
+                continue;
+            }
+            for name in values.iter().flat_map(|value| self.find_outliers(*value, now)) {
+                differences.entry(name).or_default().insert(aspect);
+            }
+        }
+
+        for (name, _) in records.iter().filter(|(_, digest)| !digest.is_empty()) {
+            differences.entry(Arc::clone(name)).or_default().insert("records");
+        }
+        differences
     }
 
     /// Returns the digests of the reachable peers whose dynamic records are different or unknown.

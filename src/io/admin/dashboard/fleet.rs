@@ -19,11 +19,11 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
         @if let Some(reason) = &fleet.outside { p.refused { "This nameserver has not joined its fleet and is running standalone: " (render_message(reason)) } }
         @else if fleet.alone { p.refused { "This nameserver cannot reach any other fleet member and is relying on its own health checks." } }
         @if !fleet_differences.is_empty() { p.excess { "Out of sync: " (fleet_differences.join(", ")) "." } }
-        @if let Some(local) = fleet.servers.first() {
+        @if !servers.is_empty() {
             table.rows {
                 thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } @if has_regions { th.region scope="col" { "Probe region" } } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
                 @for (index, server) in servers {
-                    @let differences = list_differences(server, local, fleet);
+                    @let differences = list_differences(server);
                     tbody.is-down[!server.heard] { tr {
                         th scope="row" { (server.server) }
                         td.health {
@@ -36,7 +36,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
                         @if has_regions { td.region { (server.region) } }
                         td { (server.version) @if let Some(commit) = &server.commit { " " span.quiet { "commit " code { (short_commit_id(commit)) } } } }
                         td {
-                            @if index == 0 { span.quiet { "this nameserver" } @if let Some(overrides) = describe_local_overrides(server) { ", " span.excess { (overrides) } } }
+                            @if index == 0 { span.quiet { "this nameserver" } @if !differences.is_empty() { ", " span.excess { (differences.join(", ")) } } }
                             @else if !differences.is_empty() { span.excess { (differences.join(", ")) } }
                             @else if server.heard { "in sync" }
                             @else { span.quiet { "unknown" } }
@@ -48,34 +48,31 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
     }
 }
 
-/// Returns a phrase for each way in which `server` differs from `local`. Ignores state that it has not
-/// reported.
-fn list_differences(server: &NameserverStatus, local: &NameserverStatus, fleet: &FleetStatus) -> Vec<String> {
+/// Returns a phrase such as `ns3: unreachable` for each nameserver that is, followed by those that are out of sync.
+pub(super) fn describe_faulty_nameservers(fleet: &FleetStatus) -> Vec<String> {
+    let unreachable = fleet.servers.iter().filter(|server| !server.heard);
+    let mut phrases: Vec<String> =
+        unreachable.map(|server| format!("{}: unreachable", server.server)).collect();
+    for server in fleet.servers.iter().filter(|server| server.heard) {
+        let differences = list_differences(server);
+        if fleet.servers.len() > 1 && !differences.is_empty() {
+            phrases.push(format!("{}: {}", server.server, differences.join(", ")));
+        }
+    }
+    phrases
+}
+
+/// Returns a phrase for each way in which `server` differs from the rest of the fleet.
+fn list_differences(server: &NameserverStatus) -> Vec<String> {
     let mut differences = Vec::new();
     if server.lacks > 0 {
         differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
     }
-    if !server.has_same_config(local) {
-        differences.push(format!("different {}", FleetStatus::difference_label("files")));
+    for aspect in &server.differs {
+        differences.push(format!("different {}", FleetStatus::difference_label(aspect)));
     }
-    for (what, theirs, ours) in [
-        ("databases", &server.geoip, &local.geoip),
-        ("verdicts", &server.verdicts, &local.verdicts),
-        ("records", &server.records, &local.records),
-    ] {
-        // Health status and records differ briefly whenever they change, and always for an unreachable
-        // nameserver.
-        let is_significant =
-            what == "databases" || server.heard && fleet.differ.iter().any(|differing| differing == what);
-        if is_significant && !theirs.is_empty() && theirs != ours {
-            differences.push(format!("different {}", FleetStatus::difference_label(what)));
-        }
+    if server.local_overrides > 0 {
+        differences.push(format_count(server.local_overrides as u64, "local override", "local overrides"));
     }
-    differences.extend(describe_local_overrides(server));
     differences
-}
-
-fn describe_local_overrides(server: &NameserverStatus) -> Option<String> {
-    let count = server.local_overrides as u64;
-    (count > 0).then(|| format_count(count, "local override", "local overrides"))
 }

@@ -5,8 +5,13 @@ use std::collections::{BTreeMap, HashSet};
 use maud::{Html, html};
 
 use super::DashboardData;
+use super::fleet::describe_faulty_nameservers;
 use super::format::{format_duration, format_number};
 use super::health::{HealthBadge, HealthCategory};
+use steerdns_core::base::text::format_and_more;
+
+/// The maximum number of nameservers that their tile names.
+const MAX_NAMED_NAMESERVERS: usize = 3;
 
 /// Renders a row of tiles with the server's totals. The numbers of clusters in each state link to the
 /// filtered list.
@@ -65,7 +70,12 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
                 div {
                     dt { "Reachable nameservers" }
                     (render_ratio(fleet.servers.iter().filter(|server| server.heard).count(), fleet.servers.len()))
-                    dd.small { a href="#fleet" { @if fleet.describe_differences().is_empty() { "View nameservers" } @else { "Out of sync" } } }
+                    @let faults = describe_faulty_nameservers(&fleet);
+                    dd.small {
+                        @if faults.is_empty() { a href="#fleet" { "View nameservers" } }
+                        @for fault in faults.iter().take(MAX_NAMED_NAMESERVERS) { a.excess href="#fleet" { (fault) } " " }
+                        (format_and_more(faults.len().saturating_sub(MAX_NAMED_NAMESERVERS)))
+                    }
                 }
             }
         }
