@@ -390,10 +390,13 @@ impl AnswerExplanation {
         (count > 0).then(|| format!("rotates among {count} addresses"))
     }
 
-    /// Returns whether load balancing bypasses a cluster in rotation. It also moves the clients of a failed cluster,
-    /// but is not the cause then.
+    /// Returns whether load balancing bypasses a cluster in rotation. It also moves the clients of a failed cluster
+    /// or one in slow start, but is not the cause then.
     pub fn is_moved_by_load(&self) -> bool {
-        self.list.iter().take(self.start_rank.into()).any(|entry| entry.nodes_in_rotation > 0)
+        self.list
+            .iter()
+            .take(self.start_rank.into())
+            .any(|entry| entry.nodes_in_rotation > 0 && !entry.is_closed)
     }
 
     fn format_slot(&self) -> String {

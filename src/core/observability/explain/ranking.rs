@@ -25,6 +25,7 @@ use crate::steering::rank::{ClientRanking, RankedCluster};
 use crate::steering::ranker::{CostBasis, RankReason};
 use crate::steering::rerank::undamped_penalty_ms;
 use crate::steering::rules::{PathTrouble, QualityWeight, RttRow};
+use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::member_set::MemberSet;
 
@@ -73,6 +74,9 @@ pub struct ExplainedCluster {
     pub node_count: usize,
     #[serde(skip)]
     pub nodes_in_rotation: usize,
+    /// Whether the cluster does not accept this client whatever its load, as in a slow start.
+    #[serde(skip)]
+    pub is_closed: bool,
     /// Whether the cluster is `up` only because of an override.
     #[serde(skip)]
     pub is_forced_up: bool,
@@ -153,6 +157,9 @@ pub struct ExplainedNode {
     /// Whether the service's answers omit the node because it is [full](crate::observability::full_nodes).
     #[serde(rename = "full", skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
+    /// The share of its clients that the node has regained, 0 to 1, if it is in slow start.
+    #[serde(skip)]
+    pub slow_start_share: Option<f64>,
     /// Whether the node comes from an inventory and is still booting.
     #[serde(rename = "starting", skip_serializing_if = "std::ops::Not::not")]
     pub is_starting: bool,
@@ -324,6 +331,7 @@ pub(super) fn explain_ranked_list(
             nodes,
             node_count: count_nodes(members),
             nodes_in_rotation: count_nodes(answering),
+            is_closed: !pool.pool.accepts_slot(placement.slot),
             is_forced_up: pool.is_forced_up,
         });
     }
@@ -416,6 +424,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
         let node = &cluster.nodes[usize::from(state.target.node)];
         let cause = state.health.cause();
         let active_override = pools.overrides.get(usize::from(state.target.node)).and_then(Option::as_ref);
+        let slots = pools.pool(route.kind).slots[usize::from(state.target.node)];
         ExplainedNode {
             node: node.key.to_string(),
             address: state.target.spec.format_address(),
@@ -427,6 +436,7 @@ fn explain_nodes(service: ServiceView<'_>, id: ClusterId, now: Instant) -> Vec<E
             override_kind: active_override.map(|effective| effective.kind),
             drains: state.health.self_report.drain,
             is_full: is_omitted_from(pools.pool(route.kind), &state.target),
+            slow_start_share: (1..SLOTS).contains(&slots).then(|| f64::from(slots) / f64::from(SLOTS)),
             is_starting: state.is_starting,
             decided_by: state.source,
             has_local_vote: state.vote.status != VoteStatus::Abstain,

@@ -2,7 +2,7 @@
 
 use maud::{Html, html};
 
-use super::format::{render_command, render_message, strip_trailing_dot};
+use super::format::{format_percent, render_command, render_message, strip_trailing_dot};
 use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
 use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
@@ -121,7 +121,7 @@ fn render_details(explanation: &AnswerExplanation) -> Html {
 const RUNNERS_UP: usize = 3;
 /// The maximum number of clusters that are listed before the chosen one, and again under "more".
 const MAX_RANKED: usize = 20;
-/// The maximum number of failing, overridden or full node addresses that are listed for each cluster.
+/// The maximum number of notable node addresses that are listed for each cluster.
 const MAX_LISTED_NODES: usize = 6;
 
 /// Renders the clusters in a client's order of preference, with the reasons why any are unavailable.
@@ -165,6 +165,7 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
                             (node.node) " " code { (node.address) } " " (node.format_status())
                             @if !node.cause.is_empty() { ", " q { (render_message(&node.format_cause())) } }
                             @if node.is_full { ", " (FULL_NODE_NOTICE) }
+                            @if let Some(share) = node.slow_start_share { ", in slow start, gets " (format_percent(share)) " of its clients" }
                             @if let Some(pinned) = non_empty(&node.pinned) { ", override " (render_message(pinned)) }
                         }
                     }
@@ -175,11 +176,17 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
 
 fn select_notable_nodes(entry: &ExplainedCluster) -> Vec<&ExplainedNode> {
     let mut nodes: Vec<&ExplainedNode> = entry.nodes.iter().collect();
-    nodes.retain(|node| !node.cause.is_empty() || !node.pinned.is_empty() || node.is_full);
+    nodes.retain(|node| !node.cause.is_empty() || !node.pinned.is_empty() || has_fewer_clients(node));
     // An address has one entry for each of its health checks.
-    nodes.dedup_by(|next, first| next.is_full && next.cause.is_empty() && next.address == first.address);
+    nodes.dedup_by(|next, first| {
+        has_fewer_clients(next) && next.cause.is_empty() && next.address == first.address
+    });
     nodes.truncate(MAX_LISTED_NODES);
     nodes
+}
+
+fn has_fewer_clients(node: &ExplainedNode) -> bool {
+    node.is_full || node.slow_start_share.is_some()
 }
 
 fn display_status(entry: &ExplainedCluster) -> &'static str {

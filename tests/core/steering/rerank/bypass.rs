@@ -341,3 +341,36 @@ fn destinations_of_shed_clients_are_the_clusters_in_their_answers() {
     assert!(count_by_cluster(&sim, 0).contains_key(&*destinations[0].cluster), "{destinations:?}");
     assert!(!shares.shed_to.contains_key("fra"));
 }
+
+#[test]
+fn explanation_shows_a_slow_start_and_does_not_blame_load_for_it() {
+    for restarted in [&[1][..], &[1, 2, 3]] {
+        let mut server = DegradedServer::start("", SIN_PREFIXES[0]);
+        server.restart(restarted, 0);
+        rerank_with_loads(&mut server.sim, &mut Reranker::default(), [0.05; 4], 5);
+
+        let snapshot = &server.sim.snapshot;
+        let mut skipped = 0;
+        for network in 0..64 {
+            let address = IpAddr::from([16, network, 0, 0]);
+            let subnet = ClientSubnet::new(address, 24).unwrap();
+            let context = ExplainContext::default();
+            let explanation = explain_route(
+                snapshot,
+                &snapshot.plan.routes[0],
+                Some(&subnet),
+                address,
+                server.sim.now,
+                &context,
+            );
+
+            let sin = &explanation.list[0];
+            assert!(sin.nodes[0].slow_start_share.is_some(), "{explanation}");
+            if sin.skipped == Some("in slow start") {
+                assert!(!explanation.is_moved_by_load(), "{explanation}");
+                skipped += 1;
+            }
+        }
+        assert_eq!(skipped > 0, restarted.len() == 3);
+    }
+}
