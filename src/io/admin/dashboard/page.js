@@ -2,6 +2,8 @@
 "use strict";
 
 const VISIBLE_MS = 5000, HIDDEN_MS = 60000, TIMEOUT_MS = 10000, TYPING_MS = 250, EVENT_MS = 1000;
+// The server responds with 429 after too many invalid tokens.
+const TOKEN_STATUSES = [401, 403, 429];
 // The page URL without credentials, since browsers refuse to fetch URLs that contain them.
 const pageUrl = location.origin + location.pathname;
 // The `open` state that the server last sent for each <details>.
@@ -60,13 +62,14 @@ function patchChildren(old, fresh) {
   }
 }
 
-// Shows whether the dashboard is live or disconnected.
-function showStatus(state) {
-  const fresh = document.getElementById("fresh");
-  if (fresh.className === state) return;
-  fresh.className = state;
-  document.getElementById("contact").textContent = state === "live" ? "Live, updated" : "Disconnected. Last updated";
-  if (state === "live") return;
+// Shows that the dashboard is live, or else the `problem` that keeps it from refreshing.
+function showStatus(problem) {
+  const fresh = document.getElementById("fresh"), contact = document.getElementById("contact");
+  const text = problem ? `${problem}. Last updated` : "Live, updated";
+  if (contact.textContent !== text) contact.textContent = text;
+  const wasLost = fresh.className === "lost";
+  fresh.className = problem ? "lost" : "live";
+  if (!problem || wasLost) return;
 
   // The next successful refresh undoes these changes.
   document.title = `Out of date · ${document.title.replace(/(Healthy|\d+ problems?) · /, "")}`;
@@ -93,6 +96,8 @@ function followEvents() {
   events.onmessage = () => {
     debounce ??= setTimeout(() => { debounce = undefined; refresh(); }, EVENT_MS);
   };
+  // A hidden tab would notice a lost server only after a minute. A stream that never opened must not cause a loop.
+  events.onopen = ({ target }) => { target.onerror = () => refresh(); };
 }
 
 // Resets each form in which a link or the Back button changed a value. The user may still be typing in the submitted form.
@@ -113,19 +118,21 @@ async function refresh() {
   const current = request = new AbortController();
   clearTimeout(timer);
   const timeout = setTimeout(() => current.abort(), TIMEOUT_MS);
+  let problem = "Disconnected";
   try {
     const response = await fetch(pageUrl + location.search, { cache: "no-store", signal: current.signal });
+    if (TOKEN_STATUSES.includes(response.status)) problem = "Token rejected";
     if (!response.ok) throw new Error(response.status);
     const text = await response.text();
     if (request !== current) return;
     showPage(new DOMParser().parseFromString(text, "text/html"));
     syncForms();
-    showStatus("live");
+    showStatus();
     followEvents();
     document.dispatchEvent(new Event("dashboard:refreshed"));
   } catch {
     if (request !== current) return;
-    showStatus("lost");
+    showStatus(problem);
   } finally {
     clearTimeout(timeout);
   }
@@ -195,6 +202,6 @@ document.addEventListener("click", async (event) => {
 document.addEventListener("visibilitychange", () => document.hidden || refresh());
 addEventListener("popstate", () => showLocation());
 recordOpen(document);
-showStatus("live");
+showStatus();
 followEvents();
 timer = setTimeout(refresh, VISIBLE_MS);
