@@ -366,6 +366,7 @@ fn target_status(
         certificate_expires_in_s: (state.health.certificate.filter(CertificateExpiry::is_expiring_soon))
             .map(|certificate| certificate.expires_at().saturating_duration_since(now).as_secs()),
         follows_other_family: state.follows_other_family(),
+        is_only_held_down: state.is_only_held_down(),
         decided_by: state.source,
         load: load.map(|load| (100.0 * load).round() / 100.0),
         clients: state.health.self_report.clients,

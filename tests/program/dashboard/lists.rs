@@ -292,3 +292,16 @@ fn cluster_that_sheds_or_has_an_overloaded_node_needs_attention() {
         assert_eq!(listed(&render(&status, query), "cluster"), ["bkk", "jkt", "sin"], "{query}");
     }
 }
+
+#[test]
+fn node_in_hold_down_is_not_shown_as_failing() {
+    let mut status = outage();
+    status["clusters"][1]["targets"][1]["only_held_down"] = true.into();
+    status["wrong"] = json!([{ "alert": "NodeDown", "labels": { "cluster": "fra", "node": "fra-2" } }]);
+    let page = render(&status, "");
+    assert!(
+        row(&page, "cluster-fra").contains("hold-down") && !row(&page, "cluster-fra").contains("refused")
+    );
+    assert!(text_between(&page, "<section id=\"wrong\"", "</section>").contains("hold-down"));
+    assert!(render(&status, "cluster=fra").contains("last error: <q>connect: refused"));
+}

@@ -142,6 +142,9 @@ pub struct TargetStatus {
     /// family. Present only if `true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_other_family: bool,
+    /// Whether only a hold-down keeps the address down, so that the failure in `cause` is over. Present only if `true`.
+    #[serde(rename = "only_held_down", skip_serializing_if = "std::ops::Not::not")]
+    pub is_only_held_down: bool,
     pub decided_by: VerdictSource,
     /// The utilization that the check has read, or the pushed one if that is the node's highest.
     pub load: Option<f64>,

@@ -57,7 +57,7 @@ pub(super) fn render_check_results(targets: &[&TargetStatus]) -> Html {
                     @let failing = distinct_values(group, |target| &target.address);
                     @if failing.len() < address_count { @for address in failing { " " code { (address) } } }
                     ": " (target.display_state().display_name()) " for " (format_duration(target.health.age_s))
-                    @if let Some(cause) = &target.health.cause { ", " q { (render_message(cause)) } }
+                    @if let Some(cause) = &target.health.cause { ", " @if target.is_only_held_down { "last error: " } q { (render_message(cause)) } }
                     @if let Some(remaining_secs) = target.health.held_down_for_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                     @if let Some(notice) = target.rotation_notice() { "; " (notice) }
                 }

@@ -18,6 +18,7 @@ use steerdns_core::observability::status::{ClusterStatus, NodeStatus, TargetStat
 
 /// The number of nodes on one page.
 const NODES_PER_PAGE: usize = 50;
+pub(super) const HOLD_DOWN_NOTICE: &str = "responds again, but is in hold-down after flapping";
 
 /// A node with everything that the dashboard shows about it.
 pub(super) struct NodeRow<'s> {
@@ -49,7 +50,10 @@ impl<'s> NodeRow<'s> {
     }
 
     pub(super) fn cause(&self) -> Option<&str> {
-        self.targets.iter().find_map(|target| target.health.cause.as_deref())
+        let mut failing = self.targets.iter().filter(|target| !target.is_only_held_down);
+        let hold_down =
+            self.targets.iter().any(|target| target.is_only_held_down).then_some(HOLD_DOWN_NOTICE);
+        failing.find_map(|target| target.health.cause.as_deref()).or(hold_down)
     }
 
     /// Returns whether a search finds this node by its name, addresses or health check errors, or by the name

@@ -4,6 +4,7 @@ use maud::{Html, html};
 
 use super::format::{date_part, format_count, format_percent, render_message, strip_trailing_dot, time_part};
 use super::list::{ListPage, SearchTerms, render_search_field};
+use super::nodes::HOLD_DOWN_NOTICE;
 use super::{DashboardData, DashboardParams, render_heading, render_state};
 use steerdns_core::authority::impact::coverage_map::CoverageMap;
 use steerdns_core::observability::alert::condition::{AlertLabel, AlertSeverity};
@@ -136,6 +137,17 @@ fn severity_badge(problem: &ActiveProblem) -> (&'static str, &'static str) {
     }
 }
 
+/// The alert of such a node still quotes its last failure.
+fn is_node_held_down(problem: &ActiveProblem, status: &ServerStatus) -> bool {
+    let clusters =
+        status.clusters.iter().filter(|cluster| cluster.has_name(problem.label(AlertLabel::Cluster)));
+    let targets = clusters.flat_map(|cluster| &cluster.targets);
+    let mut failed = targets
+        .filter(|target| *target.node == *problem.label(AlertLabel::Node) && target.health.cause.is_some());
+    failed.next().is_some_and(|target| target.is_only_held_down)
+        && failed.all(|target| target.is_only_held_down)
+}
+
 fn render_problem(problem: &ActiveProblem, status: &ServerStatus, params: &DashboardParams) -> Html {
     let is_resolved = problem.stage == AlertStage::Ending;
     let (icon, label) = severity_badge(problem);
@@ -147,6 +159,7 @@ fn render_problem(problem: &ActiveProblem, status: &ServerStatus, params: &Dashb
             p.small {
                 "Since " time datetime=(problem.since) title=(date_part(&problem.since)) { (time_part(&problem.since)) " UTC" }
                 @if is_resolved { " · resolved, notification pending" } @else if let Some(impact) = status.describe_impact(problem) { " · clients " (impact) }
+                @if !is_resolved && is_node_held_down(problem, status) { " · the node " (HOLD_DOWN_NOTICE) }
                 @if problem.stage == AlertStage::Pending { " · alert pending" }
                 @if !["", params.get("cluster")].contains(&cluster) { " · " a href=(params.cluster_url(cluster)) { "view nodes in " (cluster) } }
             }
