@@ -75,12 +75,12 @@ async function testWithoutJavaScript(page) {
   await page.locator("#clusters [name=sort]").selectOption("name");
   await page.getByRole("button", { name: "Filter" }).click();
   await page.waitForURL(/region=europe/);
-  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr-edge", "lhr-ingest"]);
+  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr"]);
   await page.locator("#explain [name=name]").fill("play.live.example.com");
   await page.getByLabel("Client address").fill("175.139.142.7");
   await page.getByRole("button", { name: "Explain" }).click();
   await page.locator("#reason").getByText(/^(next|load)$/).waitFor();
-  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr-edge", "lhr-ingest"], "a lookup keeps the filters");
+  assert.deepEqual(await listRows(page, "cluster-table"), ["cdg", "fra", "lhr"], "a lookup keeps the filters");
   await screenshot(page, "no-javascript");
   await page.locator("#cluster-fra th a").click();
   await page.locator("#nodes [name=state]").selectOption("down");

@@ -305,3 +305,29 @@ fn node_in_hold_down_is_not_shown_as_failing() {
     assert!(text_between(&page, "<section id=\"wrong\"", "</section>").contains("hold-down"));
     assert!(render(&status, "cluster=fra").contains("last error: <q>connect: refused"));
 }
+
+#[test]
+fn site_is_one_row_that_opens_to_its_roles() {
+    let part = |name: &str, verdict: &str| json!({ "cluster": name, "site": "lhr", "targets": [target_json("a", verdict), target_json(name, verdict)] });
+    let status = json!({ "clusters": [part("lhr-edge", "up"), part("lhr-ingest", "down")] });
+    for query in ["", "state=down", "q=edge"] {
+        assert_eq!(listed(&render(&status, query), "cluster"), ["lhr"], "{query}");
+    }
+
+    let page = render(&status, "");
+    for expected in
+        ["</svg>down</span>", "(lhr-ingest)", "2 of 3 nodes", "href=\"/?cluster=lhr\"", "connect: refused"]
+    {
+        assert!(row(&page, "cluster-lhr").contains(expected), "{}", row(&page, "cluster-lhr"));
+    }
+    assert_eq!(listed(&render(&status, "cluster=lhr"), "cluster"), ["lhr-edge", "lhr-ingest"]);
+}
+
+#[test]
+fn search_finds_a_cluster_by_its_city() {
+    let mut status = outage();
+    status["clusters"][1]["place"] = json!([50.11, 8.68]);
+    status["clusters"][2]["place"] = json!([1.35, 103.82]);
+    assert_eq!(listed(&render(&status, "q=singap"), "cluster"), ["sin"]);
+    assert_eq!(listed(&render(&status, "q=Frankfurt"), "cluster"), ["fra"]);
+}

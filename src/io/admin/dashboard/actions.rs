@@ -37,12 +37,24 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Html {
     }
 }
 
-pub(super) fn render_cluster_actions(data: &DashboardData, cluster: &ClusterStatus) -> Html {
-    render_target_actions(data, &cluster.cluster, cluster.state, cluster.held_back_s.is_some())
+/// `name` is a cluster or a site, and `parts` are the clusters that it selects.
+pub(super) fn render_cluster_actions(data: &DashboardData, name: &str, parts: &[&ClusterStatus]) -> Html {
+    let can_drain = parts.iter().any(|part| is_drainable(part.state));
+    let awaits_failback = parts.iter().any(|part| part.held_back_s.is_some());
+    render_target_actions(data, name, can_drain, awaits_failback)
 }
 
 pub(super) fn render_node_actions(data: &DashboardData, cluster: &ClusterStatus, node: &NodeStatus) -> Html {
-    render_target_actions(data, &format!("{}/{}", cluster.cluster, node.node), node.state, false)
+    render_target_actions(
+        data,
+        &format!("{}/{}", cluster.cluster, node.node),
+        is_drainable(node.state),
+        false,
+    )
+}
+
+fn is_drainable(state: DisplayState) -> bool {
+    !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused)
 }
 
 /// Renders nothing if no token may make changes.
@@ -51,18 +63,11 @@ pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStat
     html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
 }
 
-/// Renders a link to drain `target` unless an override already keeps it out of rotation, one to clear its
-/// override and, if it `awaits_failback`, one to return its clients.
-fn render_target_actions(
-    data: &DashboardData,
-    target: &str,
-    state: DisplayState,
-    awaits_failback: bool,
-) -> Html {
+/// Renders the links that drain `target`, clear its override, and return its clients after a failure.
+fn render_target_actions(data: &DashboardData, target: &str, can_drain: bool, awaits_failback: bool) -> Html {
     // Active overrides are listed before scheduled ones.
     let entry = data.status.overrides.iter().find(|entry| entry.target == target);
     let has_active_override = entry.is_some_and(|entry| entry.begins_in_s.is_none());
-    let can_drain = !matches!(state, DisplayState::Drained | DisplayState::TakenOut | DisplayState::Unused);
     html! {
         @if data.has_operate_token {
             @if can_drain { (render_link(OverrideAction::Drain, "Drain", target, None)) }

@@ -2,7 +2,7 @@
 
 use maud::{Html, html};
 
-use super::clusters::render_unused_reason;
+use super::clusters::{ClusterRow, render_cluster_table, render_unused_reason};
 use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
@@ -16,7 +16,7 @@ use steerdns_core::observability::status::ClusterStatus;
 /// The maximum number of clusters that are named as sources of a cluster's additional traffic.
 const MAX_NAMED_SOURCES: usize = 10;
 
-/// Renders links to the parts if `name` is a site with several roles, and an error if there is no cluster `name`, which
+/// Lists the parts if `name` is a site with several roles, and an error if there is no cluster `name`, which
 /// happens when a reload removes it.
 pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
     let summary = &data.status.account;
@@ -32,7 +32,7 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
                 div.title {
                     h2 { "Cluster " (cluster.cluster) }
                     (HealthBadge::from_cluster(cluster).to_markup())
-                    div.actions { (actions::render_cluster_actions(data, cluster)) }
+                    div.actions { (actions::render_cluster_actions(data, name, &[cluster])) }
                 }
                 (render_facts(data, cluster))
                 (problems::render_problem_list(data, Some(cluster)))
@@ -45,13 +45,13 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
             }
         } @else if !parts.is_empty() {
             section #wrong {
-                h2 { "Cluster " (name) }
-                p { "This cluster has a page for each role:" }
-                ul {
-                    @for part in &parts {
-                        li { a href=(data.params.cluster_url(&part.cluster)) { (part.cluster) } " " (HealthBadge::from_cluster(part).to_markup()) }
-                    }
+                div.title {
+                    h2 { "Cluster " (name) }
+                    div.actions { (actions::render_cluster_actions(data, name, &parts)) }
                 }
+                p.small { "Select a role to see its nodes, graphs and events." }
+                @let rows = Vec::from_iter(parts.iter().map(|&part| ClusterRow::new(&part.cluster, vec![part])));
+                (render_cluster_table(data, &rows))
             }
         } @else {
             section #wrong {
@@ -79,7 +79,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
             }
             dt { "Share" }
             dd {
-                (render_share(cluster))
+                (render_share(&[cluster]))
                 @if cluster.failover.is_none() { p.small { (describe_share_basis(&data.status)) } }
                 @if let Some(notices) = render_routing_notices(cluster) { p { (notices) } }
                 @if let Some(reason) = render_unused_reason(data, cluster) { p { (reason) } }

@@ -1,6 +1,6 @@
-//! Renders the searchable list of clusters. Their nodes are listed in each cluster's detail view.
+//! Renders the searchable list of clusters. Their roles and nodes are listed in each cluster's detail view.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use maud::{Html, html};
 
@@ -18,6 +18,8 @@ use super::traffic::{
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
+use steerdns_core::topology::geo::cities::all_cities;
+use steerdns_core::topology::geo::location::GeoPoint;
 
 /// The number of clusters on one page.
 const CLUSTERS_PER_PAGE: usize = 25;
@@ -26,69 +28,131 @@ const MAX_NAMED: usize = 3;
 /// The values of the `sort` query parameter, with their labels.
 const ORDERS: [(&str, &str); 4] =
     [("", "problems first"), ("name", "name"), ("share", "share"), ("load", "load")];
+/// How far a cluster may be from a city by whose name the search finds it.
+const MAX_CITY_DISTANCE_KM: f64 = 50.0;
 
-/// A cluster that passes the filters.
-struct ClusterRow<'s> {
-    cluster: &'s ClusterStatus,
-    badge: HealthBadge,
-    /// The nodes that the search found, if it did not find the cluster by its own name or region.
-    found_nodes: Vec<NodeRow<'s>>,
+/// A row of the table: a cluster, or a site with all of its roles.
+pub(super) struct ClusterRow<'s> {
+    name: &'s str,
+    /// At least one, the most urgent first.
+    parts: Vec<&'s ClusterStatus>,
+    /// The badge of the first part.
+    pub(super) badge: HealthBadge,
+    /// The nodes that the search found in each part that it did not find by its name or location.
+    found_nodes: Vec<(&'s ClusterStatus, Vec<NodeRow<'s>>)>,
 }
 
-impl ClusterRow<'_> {
-    /// Returns the share of traffic that the cluster had before it left rotation, or `None` if it is in
-    /// rotation.
-    fn lost_share(&self) -> Option<f64> {
-        self.cluster.failover.as_ref().map(|failover| failover.before.fraction)
+impl<'s> ClusterRow<'s> {
+    /// `parts` must not be empty.
+    pub(super) fn new(name: &'s str, mut parts: Vec<&'s ClusterStatus>) -> ClusterRow<'s> {
+        parts.sort_by_cached_key(|part| HealthBadge::from_cluster(part).category);
+        ClusterRow { name, badge: HealthBadge::from_cluster(parts[0]), parts, found_nodes: Vec::new() }
     }
-}
 
-/// Returns the clusters that pass the search and filters in the dashboard's URL, in the order that it selects.
-fn select_clusters<'s>(status: &'s ServerStatus, params: &DashboardParams) -> Vec<ClusterRow<'s>> {
-    let search = SearchTerms::parse(params.get("q"));
-    let wanted_region = params.get("region");
-    let mut rows = Vec::new();
-    for cluster in &status.clusters {
-        let badge = HealthBadge::from_cluster(cluster);
-        let region = cluster.region.as_deref().unwrap_or_default();
-        let has_state = matches_state(params, badge.category)
-            || matches_state(params, HealthCategory::Overloaded) && describe_overload(cluster).is_some();
-        if !has_state || !["", region].contains(&wanted_region) {
-            continue;
+    /// Returns one row for each site, in the order of the configuration.
+    pub(super) fn collect(status: &'s ServerStatus) -> Vec<ClusterRow<'s>> {
+        let mut sites: Vec<Vec<&ClusterStatus>> = Vec::new();
+        let mut indexes: HashMap<&str, usize> = HashMap::new();
+        for cluster in &status.clusters {
+            let index = *indexes.entry(cluster.site_key()).or_insert(sites.len());
+            if index == sites.len() {
+                sites.push(Vec::new());
+            }
+            sites[index].push(cluster);
         }
+        sites.into_iter().map(|parts| ClusterRow::new(parts[0].site_key(), parts)).collect()
+    }
 
-        let mut found_nodes = Vec::new();
-        if !search.matches([&*cluster.cluster, region]) {
-            found_nodes
-                .extend(NodeRow::collect(cluster).into_iter().filter(|node| node.matches(&search, cluster)));
-            if found_nodes.is_empty() {
+    /// Counts each machine once. Returns those that are in rotation for any role, and the total.
+    pub(super) fn count_machines(&self) -> (usize, usize) {
+        let mut in_rotation: HashSet<&str> = HashSet::new();
+        let mut all: HashSet<&str> = HashSet::new();
+        for part in &self.parts {
+            in_rotation.extend(part.nodes_in_rotation().map(|node| &*node.node));
+            all.extend(part.nodes.iter().map(|node| &*node.node));
+        }
+        (in_rotation.len(), all.len())
+    }
+
+    /// Returns the share of traffic that the parts which are out of rotation had before.
+    fn lost_share(&self) -> f64 {
+        let failovers = self.parts.iter().filter_map(|part| part.failover.as_ref());
+        failovers.fold(0.0, |sum, failover| sum + failover.before.fraction)
+    }
+
+    /// A part that is out of rotation counts with its earlier share.
+    fn usual_share(&self) -> f64 {
+        let serving = self.parts.iter().filter(|part| part.failover.is_none());
+        serving.filter_map(|part| part.share).fold(self.lost_share(), |sum, share| sum + share.fraction)
+    }
+
+    /// Returns the part with the highest load, if any has one.
+    fn fullest_part(&self) -> Option<(&'s ClusterStatus, ClusterUtilization)> {
+        let loads =
+            self.parts.iter().filter_map(|part| Some((*part, ClusterUtilization::from_cluster(part)?)));
+        loads.max_by(|a, b| a.1.fraction().total_cmp(&b.1.fraction()))
+    }
+
+    fn load(&self) -> f64 {
+        self.fullest_part().map_or(0.0, |(_, load)| load.fraction())
+    }
+
+    /// Returns whether any part passes the search and filters, and sets `found_nodes`.
+    fn apply_filters(&mut self, search: &SearchTerms, params: &DashboardParams) -> bool {
+        let mut is_named = false;
+        for &part in &self.parts {
+            let has_state = matches_state(params, HealthBadge::from_cluster(part).category)
+                || matches_state(params, HealthCategory::Overloaded) && describe_overload(part).is_some();
+            let region = part.region.as_deref().unwrap_or_default();
+            if !has_state || !["", region].contains(&params.get("region")) {
                 continue;
             }
-        }
-        rows.push(ClusterRow { cluster, badge, found_nodes });
-    }
 
-    let lost = |row: &ClusterRow| row.lost_share().unwrap_or(0.0);
-    let share =
-        |row: &ClusterRow| row.lost_share().or(row.cluster.share.map(|share| share.fraction)).unwrap_or(0.0);
-    let load = |row: &ClusterRow| {
-        ClusterUtilization::from_cluster(row.cluster).map_or(0.0, ClusterUtilization::fraction)
-    };
+            let mut fields = vec![&*part.cluster, region];
+            if !params.get("q").is_empty() {
+                fields.extend(list_city_names(part));
+            }
+            if search.matches(fields) {
+                is_named = true;
+                continue;
+            }
+
+            let mut nodes = NodeRow::collect(part);
+            nodes.retain(|node| node.matches(search, part));
+            if !nodes.is_empty() {
+                self.found_nodes.push((part, nodes));
+            }
+        }
+        is_named || !self.found_nodes.is_empty()
+    }
+}
+
+/// A cluster has only coordinates, even if its configuration names a city.
+fn list_city_names(cluster: &ClusterStatus) -> Vec<&str> {
+    let Some(point) = cluster.place.and_then(|[lat, lon]| GeoPoint::new(lat, lon)) else { return Vec::new() };
+    let nearby = all_cities().filter(|city| city.point().distance_km(point) <= MAX_CITY_DISTANCE_KM);
+    nearby.flat_map(|city| [city.name, city.chinese_name]).collect()
+}
+
+/// Applies the search, the filters and the order in the dashboard's URL.
+fn select_rows(rows: &mut Vec<ClusterRow>, params: &DashboardParams) {
+    let search = SearchTerms::parse(params.get("q"));
+    rows.retain_mut(|row| row.apply_filters(&search, params));
     rows.sort_by(|a, b| match params.get("sort") {
-        "name" => a.cluster.cluster.cmp(&b.cluster.cluster),
-        "share" => share(b).total_cmp(&share(a)),
-        "load" => load(b).total_cmp(&load(a)),
+        "name" => a.name.cmp(b.name),
+        "share" => b.usual_share().total_cmp(&a.usual_share()),
+        "load" => b.load().total_cmp(&a.load()),
         // Current shares are not used, so that rows stay in place between refreshes.
-        _ => a.badge.category.cmp(&b.badge.category).then(lost(b).total_cmp(&lost(a))),
+        _ => a.badge.category.cmp(&b.badge.category).then(b.lost_share().total_cmp(&a.lost_share())),
     });
-    rows
 }
 
 pub(super) fn render_clusters(data: &DashboardData) -> Html {
     let status = &data.status;
     let params = &data.params;
-    let rows = select_clusters(status, params);
-    let total = status.clusters.len();
+    let mut rows = ClusterRow::collect(status);
+    let total = rows.len();
+    select_rows(&mut rows, params);
     let page = ListPage::new(&rows, params, "page", CLUSTERS_PER_PAGE);
     let names: BTreeSet<&str> =
         status.clusters.iter().filter_map(|cluster| cluster.region.as_deref()).collect();
@@ -97,7 +161,7 @@ pub(super) fn render_clusters(data: &DashboardData) -> Html {
     html! {
         (render_heading("Clusters", "/nodes"))
         form.filters method="get" action="/#clusters" role="search" aria-label="Clusters" {
-            (render_search_field(params, "q", "Search", "Cluster, node, address or error"))
+            (render_search_field(params, "q", "Search", "Cluster, city, node, address or error"))
             (render_state_select(params))
             @if regions.len() > 1 { (render_select(params, "region", "Region", &regions)) }
             (render_select(params, "sort", "Order", &ORDERS))
@@ -115,14 +179,13 @@ pub(super) fn render_clusters(data: &DashboardData) -> Html {
 }
 
 /// Renders the table of the clusters in `rows`. A second line explains a cluster's problems, if it has any.
-fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
-    let clusters = || rows.iter().map(|row| row.cluster);
-    let loads =
-        clusters().map(|cluster| ClusterUtilization::from_cluster(cluster).map_or_default(render_load));
-    let timelines = clusters().map(|cluster| {
-        html! { (graphs::render_load_history(data, cluster)) (graphs::render_cluster_timeline(data, cluster)) }
+pub(super) fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
+    let loads = rows.iter().map(|row| row.fullest_part().map_or_default(|(_, load)| render_load(load)));
+    let timelines = rows.iter().map(|row| {
+        let fullest = row.fullest_part().map_or(row.parts[0], |(part, _)| part);
+        html! { (graphs::render_load_history(data, fullest)) (graphs::render_cluster_timeline(data, row.name, &row.parts)) }
     });
-    let controls = clusters().map(|cluster| actions::render_cluster_actions(data, cluster));
+    let controls = rows.iter().map(|row| actions::render_cluster_actions(data, row.name, &row.parts));
     let columns = [
         OptionalColumn::new("Load", "load", loads),
         OptionalColumn::new("History", "timeline", timelines),
@@ -131,9 +194,11 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     let column_count = 5 + columns.iter().filter(|column| column.is_shown()).count();
 
     let hues = data.map.as_ref().map_or_default(map::assign_hues);
-    let find_hue = |cluster: &ClusterStatus| {
+    let find_hue = |row: &ClusterRow| {
         let served = &data.map.as_ref().ok()?.clusters;
-        hues.get(served.iter().position(|served| *served.cluster == *cluster.cluster)?).copied()
+        let index =
+            served.iter().position(|served| row.parts.iter().any(|part| *served.cluster == *part.cluster))?;
+        hues.get(index).copied()
     };
 
     html! {
@@ -143,19 +208,20 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
                 @for column in &columns { (column.render_header()) }
             } }
             @for (index, row) in rows.iter().enumerate() {
-                @let (cluster, count, notes) = (row.cluster, row.cluster.count_nodes(), collect_notes(data, row));
-                tbody id={ "cluster-" (cluster.cluster) } class={ "is-" (row.badge.icon) } {
+                @let (in_rotation, total) = row.count_machines();
+                @let notes = collect_row_notes(data, row);
+                tbody id={ "cluster-" (row.name) } class={ "is-" (row.badge.icon) } {
                     tr {
                         th scope="row" {
-                            @if let Some(hue) = find_hue(cluster) {
+                            @if let Some(hue) = find_hue(row) {
                                 svg class={ "swatch hue" (hue) } viewBox="0 0 10 10" aria-hidden="true" { circle cx="5" cy="5" r="4.5" {} }
                             }
-                            a href=(data.params.cluster_url(&cluster.cluster)) { (cluster.cluster) }
+                            a href=(data.params.cluster_url(row.name)) { (row.name) }
                         }
-                        td.health { (row.badge.to_markup()) }
-                        td.region { (cluster.region.as_deref().unwrap_or_default()) }
-                        td.count { (count.in_rotation) " of " (format_count(count.total as u64, "node", "nodes")) }
-                        td.share { (render_share(cluster)) }
+                        td.health { (render_row_state(row)) }
+                        td.region { (row.parts[0].region.as_deref().unwrap_or_default()) }
+                        td.count { (in_rotation) " of " (format_count(total as u64, "node", "nodes")) }
+                        td.share { (render_share(&row.parts)) }
                         @for column in &columns { (column.render_cell(index)) }
                     }
                     @if !notes.is_empty() {
@@ -167,21 +233,46 @@ fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
     }
 }
 
-/// Returns the notes below a cluster's row: the nodes that match the search or else those with problems,
+/// Names the part whose state is shown if the others have another.
+fn render_row_state(row: &ClusterRow) -> Html {
+    let others = &row.parts[1..];
+    let is_mixed = others.iter().any(|part| HealthBadge::from_cluster(part).label != row.badge.label);
+    html! {
+        (row.badge.to_markup())
+        @if is_mixed { " " span.small { "(" (row.parts[0].cluster) ")" } }
+        @else if !others.is_empty() { " " span.small { "(" (row.parts.len()) " roles)" } }
+    }
+}
+
+/// In a site, each note starts with a link to its part.
+fn collect_row_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
+    let mut notes = Vec::new();
+    for part in &row.parts {
+        let found = row.found_nodes.iter().find(|(cluster, _)| cluster.cluster == part.cluster);
+        for note in collect_notes(data, part, found.map_or_default(|(_, nodes)| nodes.as_slice())) {
+            notes.push(html! {
+                @if row.parts.len() > 1 { a href=(data.params.cluster_url(&part.cluster)) { (part.cluster) } ": " }
+                (note)
+            });
+        }
+    }
+    notes
+}
+
+/// Returns the notes below a cluster's row: the nodes that the search found or else those with problems,
 /// which clusters took over its traffic, and why it has no clients although it is up.
-fn collect_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
-    let cluster = row.cluster;
+fn collect_notes(data: &DashboardData, cluster: &ClusterStatus, found_nodes: &[NodeRow]) -> Vec<Html> {
     let params = &data.params;
     let mut notes = Vec::new();
-    if row.found_nodes.is_empty() {
+    if found_nodes.is_empty() {
         let mut nodes = NodeRow::collect(cluster);
         nodes.retain(|node| node.badge.category <= HealthCategory::Drained);
         notes.extend(render_node_summary(&nodes));
     } else {
         let url =
             params.url_with(&[("cluster", &*cluster.cluster), ("state", ""), ("region", ""), ("page", "")]);
-        let count = format_count(row.found_nodes.len() as u64, "matching node", "matching nodes");
-        let summary = render_node_summary(&row.found_nodes).unwrap_or_default();
+        let count = format_count(found_nodes.len() as u64, "matching node", "matching nodes");
+        let summary = render_node_summary(found_nodes).unwrap_or_default();
         notes.push(html! { a href={ (url) "#nodes" } { (count) } ": " (summary) });
     }
     notes.extend(cluster.failover.as_ref().map(|failover| render_failover(failover, MAX_NAMED, params)));

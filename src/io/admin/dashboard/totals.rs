@@ -1,13 +1,14 @@
 //! Renders the totals at the top of the dashboard: clusters, nodes, queries, overrides and nameservers.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use maud::{Html, html};
 
 use super::DashboardData;
+use super::clusters::ClusterRow;
 use super::fleet::describe_faulty_nameservers;
 use super::format::{format_duration, format_number};
-use super::health::{HealthBadge, HealthCategory};
+use super::health::HealthCategory;
 use steerdns_core::base::text::format_and_more;
 
 /// The maximum number of nameservers that their tile names.
@@ -17,9 +18,10 @@ const MAX_NAMED_NAMESERVERS: usize = 3;
 /// filtered list.
 pub(super) fn render_totals(data: &DashboardData) -> Html {
     let status = &data.status;
+    let sites = ClusterRow::collect(status);
     // The links use the labels of the cluster table, so that a state has one name.
     let mut states: BTreeMap<(HealthCategory, &str), usize> = BTreeMap::new();
-    for badge in status.clusters.iter().map(HealthBadge::from_cluster) {
+    for badge in sites.iter().map(|site| site.badge) {
         *states.entry((badge.category, badge.label)).or_default() += 1;
     }
     states.retain(|(category, _), _| *category != HealthCategory::Healthy);
@@ -31,19 +33,13 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
         }
     };
 
-    // The roles of a site share its name, and the names of its machines.
-    let mut sites = HashSet::new();
-    let mut sites_in_rotation = HashSet::new();
-    let mut nodes = HashSet::new();
-    let mut nodes_in_rotation = HashSet::new();
-    for cluster in &status.clusters {
-        let site = cluster.site_key();
-        sites.insert(site);
-        nodes.extend(cluster.nodes.iter().map(|node| (site, &node.node)));
-        for node in cluster.nodes_in_rotation() {
-            sites_in_rotation.insert(site);
-            nodes_in_rotation.insert((site, &node.node));
-        }
+    let mut sites_in_rotation = 0;
+    let mut nodes = 0;
+    let mut nodes_in_rotation = 0;
+    for (in_rotation, total) in sites.iter().map(ClusterRow::count_machines) {
+        sites_in_rotation += usize::from(in_rotation > 0);
+        nodes += total;
+        nodes_in_rotation += in_rotation;
     }
     let window = status.recent_queries;
 
@@ -51,10 +47,10 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
         dl.totals #totals {
             div {
                 dt { "Clusters in rotation" }
-                (render_ratio(sites_in_rotation.len(), sites.len()))
+                (render_ratio(sites_in_rotation, sites.len()))
                 dd.small { (state_links) }
             }
-            div { dt { "Nodes in rotation" } (render_ratio(nodes_in_rotation.len(), nodes.len())) }
+            div { dt { "Nodes in rotation" } (render_ratio(nodes_in_rotation, nodes)) }
             div {
                 dt { "Steered queries" }
                 @let rate = window.queries as f64 / window.seconds.max(1) as f64;

@@ -6,26 +6,33 @@ use super::DashboardParams;
 use super::format::{format_count, format_duration, format_percent};
 use super::health::ClusterUtilization;
 use steerdns_core::observability::shares::{
-    ClusterFailover, ClusterShareBasis, FailoverDestination, format_destination_shares,
+    ClusterFailover, ClusterShare, ClusterShareBasis, FailoverDestination, format_destination_shares,
 };
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
 /// The reported utilization above which the load bar is highlighted.
 const HIGH_UTILIZATION: f64 = 0.95;
 
-/// For a cluster that is out of rotation, renders the share that it had before.
-pub(super) fn render_share(cluster: &ClusterStatus) -> Html {
-    let before = cluster.failover.as_ref().map(|failover| failover.before);
-    let most_affected = cluster.failover.as_ref().and_then(|failover| failover.most_affected.as_ref());
+/// Renders the total share of a site's `parts`, or else the share that those out of rotation had before.
+pub(super) fn render_share(parts: &[&ClusterStatus]) -> Html {
+    let failovers = || parts.iter().filter_map(|part| part.failover.as_ref());
+    let before = failovers().map(|failover| failover.before).reduce(add_shares);
+    let current = parts.iter().filter_map(|part| part.share).reduce(add_shares);
+    let most_affected = failovers().next().and_then(|failover| failover.most_affected.as_ref());
     let is_estimate = before.is_some_and(|share| share.of == ClusterShareBasis::AddressSpace);
     html! {
         @if let (true, Some(largest)) = (is_estimate, most_affected) {
             "had " (format_percent(largest.fraction)) " " span.quiet { "of address space for " (largest.service) }
-        } @else if let Some(share) = before.or(cluster.share) {
+        } @else if let Some(share) = before.or(current) {
             @if before.is_some() { "had " }
             (format_percent(share.fraction)) " " span.quiet { "of " (share.of.label()) }
         } @else { span.quiet { "–" } }
     }
+}
+
+/// Ignores `other` if it is a share of something else.
+fn add_shares(one: ClusterShare, other: ClusterShare) -> ClusterShare {
+    if one.of == other.of { ClusterShare { fraction: one.fraction + other.fraction, ..one } } else { one }
 }
 
 /// Says whether the shares are measured from recent queries (how many, and over what time) or estimated from

@@ -77,7 +77,7 @@ pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterSta
             @for cluster in shown.iter().take(MAX_FEATURED_CLUSTERS) {
                 div.strip-row {
                     a href=(data.params.cluster_url(&cluster.cluster)) title=(cluster.cluster) { (cluster.cluster) }
-                    (render_cluster_timeline(data, cluster))
+                    (render_cluster_timeline(data, &cluster.cluster, &[*cluster]))
                 }
             }
             ul.graph-legend {
@@ -92,11 +92,23 @@ pub(super) fn render_timelines(data: &DashboardData, cluster: Option<&ClusterSta
     }
 }
 
+/// Shows the worst state among the `parts` of the cluster or site `name`, and the ticks of the first.
 pub(in crate::admin::dashboard) fn render_cluster_timeline(
     data: &DashboardData,
-    cluster: &ClusterStatus,
+    name: &str,
+    parts: &[&ClusterStatus],
 ) -> Html {
-    render_strip(data, cluster, None, &cluster_states(data, cluster))
+    let mut states = vec![StripState::NoData; data.recorded.series.answers_per_s.len()];
+    let mut current = StripState::NoData;
+    for part in parts {
+        for (worst, state) in states.iter_mut().zip(cluster_states(data, part)) {
+            *worst = state.max(*worst);
+        }
+        current = current.max(StripState::from_cluster_state(Some(part.state)));
+    }
+
+    let ticks = parts.first().map_or_default(|part| render_strip_ticks(data, part, None, STRIP_HEIGHT));
+    render_strip(data, name, &states, current, &ticks)
 }
 
 /// The node is partially down while only some of its addresses or health checks fail.
@@ -123,7 +135,10 @@ pub(in crate::admin::dashboard) fn render_node_timeline(
             }
         }
     }
-    render_strip(data, cluster, Some(node), &states)
+
+    let current = cluster.nodes.iter().find(|status| *status.node == *node).map(|status| status.state);
+    let ticks = render_strip_ticks(data, cluster, Some(node), STRIP_HEIGHT);
+    render_strip(data, node, &states, StripState::from_cluster_state(current), &ticks)
 }
 
 /// Returns the configured clusters that were not always up in the period of the graphs, ordered by their worst
@@ -198,20 +213,16 @@ fn merge_into_bars(states: &[StripState]) -> Vec<(Range<usize>, StripState)> {
     }
 }
 
-/// `states` has the health in each step. The strip has tooltips, a text alternative, and ticks for reloads
+/// `states` has the health in each step. The strip has tooltips, a text alternative, and the `ticks` for reloads
 /// and overrides.
 fn render_strip(
     data: &DashboardData,
-    cluster: &ClusterStatus,
-    node: Option<&str>,
+    name: &str,
     states: &[StripState],
+    current: StripState,
+    ticks: &Html,
 ) -> Html {
     let axis = TimeAxis::from_view(&data.recorded.series);
-    let current = match node {
-        Some(node) => cluster.nodes.iter().find(|status| *status.node == *node).map(|status| status.state),
-        None => Some(cluster.state),
-    };
-    let current = StripState::from_cluster_state(current);
     let describe = |(steps, state): &(Range<usize>, StripState)| {
         let label = state.appearance().0;
         // The step in progress shows its worst state, which may be over.
@@ -235,7 +246,7 @@ fn render_strip(
     // Problems are drawn last, because their outline makes even a single step visible.
     bars.sort_by_key(|bar| bar.1);
     html! {
-        svg.strip role="img" aria-label={ "Health of " (node.unwrap_or(&*cluster.cluster)) ": " (summary) }
+        svg.strip role="img" aria-label={ "Health of " (name) ": " (summary) }
             viewBox={ "0 0 " (axis.steps) " " (STRIP_HEIGHT) } preserveAspectRatio="none" {
             @for bar in &bars {
                 @let (_, color, height) = bar.1.appearance();
@@ -243,7 +254,7 @@ fn render_strip(
                     title { (describe(bar)) }
                 }
             }
-            (render_strip_ticks(data, cluster, node, STRIP_HEIGHT))
+            (ticks)
         }
     }
 }
