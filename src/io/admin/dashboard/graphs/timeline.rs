@@ -47,6 +47,15 @@ impl StripState {
         }
     }
 
+    /// A cluster below `min_nodes` or awaiting failback is out of rotation although some of its nodes are up.
+    fn with_rotation(self, is_out_of_rotation: bool) -> StripState {
+        if is_out_of_rotation && self != StripState::NoData {
+            self.max(StripState::OutOfRotation)
+        } else {
+            self
+        }
+    }
+
     /// Returns the label, the CSS color class, and the height of the bar. The height differs so that color is
     /// not the only indicator.
     fn appearance(self) -> (&'static str, &'static str, u32) {
@@ -104,7 +113,8 @@ pub(in crate::admin::dashboard) fn render_cluster_timeline(
         for (worst, state) in states.iter_mut().zip(cluster_states(data, part)) {
             *worst = state.max(*worst);
         }
-        current = current.max(StripState::from_cluster_state(Some(part.state)));
+        let state = StripState::from_cluster_state(Some(part.state));
+        current = current.max(state.with_rotation(part.failover.is_some()));
     }
 
     let ticks = parts.first().map_or_default(|part| render_strip_ticks(data, part, None, STRIP_HEIGHT));
@@ -156,19 +166,22 @@ fn rank_affected_clusters(data: &DashboardData) -> Vec<&ClusterStatus> {
 /// Returns the worst recorded state in each step.
 fn cluster_states(data: &DashboardData, cluster: &ClusterStatus) -> Vec<StripState> {
     match data.recorded.find_cluster(&cluster.cluster) {
-        Some(series) => convert_states(&series.state),
+        Some(series) => convert_states(&series.state, &series.out_of_rotation),
         None => vec![StripState::NoData; data.recorded.series.answers_per_s.len()],
     }
 }
 
 /// The last step is empty until its first sample, so it repeats the one before; otherwise an ongoing outage
 /// would seem to have ended.
-fn convert_states(recorded: &[Option<DisplayState>]) -> Vec<StripState> {
-    let mut states = recorded.to_vec();
-    if let [.., previous, last] = &mut states[..] {
-        *last = (*last).or(*previous);
+fn convert_states(recorded: &[Option<DisplayState>], out_of_rotation: &[Option<bool>]) -> Vec<StripState> {
+    let mut states = Vec::new();
+    for (state, is_out) in recorded.iter().zip(out_of_rotation) {
+        states.push(StripState::from_cluster_state(*state).with_rotation(*is_out == Some(true)));
     }
-    states.into_iter().map(StripState::from_cluster_state).collect()
+    if let (Some(None), [.., previous, last]) = (recorded.last(), &mut states[..]) {
+        *last = *previous;
+    }
+    states
 }
 
 /// Converts the `outages` of a node's targets into periods in which all `target_count` were down, or only
@@ -278,8 +291,16 @@ mod tests {
     fn outage_continues_in_a_step_that_has_just_started() {
         let down = Some(DisplayState::Down);
         assert_eq!(
-            convert_states(&[down, None, down, None]),
+            convert_states(&[down, None, down, None], &[Some(true), None, Some(true), None]),
             [StripState::Down, StripState::NoData, StripState::Down, StripState::Down]
+        );
+    }
+
+    #[test]
+    fn partially_down_cluster_is_shown_to_leave_rotation() {
+        assert_eq!(
+            convert_states(&[Some(DisplayState::PartlyDown); 2], &[Some(false), Some(true)]),
+            [StripState::Degraded, StripState::OutOfRotation]
         );
     }
 
