@@ -75,6 +75,10 @@ pub const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; 
 /// The maximum number of services that a form lists. Others can be typed.
 const MAX_LISTED_SERVICES: usize = 100;
 
+/// The IDs and titles of the sections that the top of the overview links to.
+const SECTION_LINKS: [(&str, &str); 4] =
+    [("graphs", "Graphs"), ("map", "Map"), ("explain", "Query lookup"), ("events", "Events")];
+
 /// The data shown on the dashboard. Each field names the route that it comes from.
 #[derive(Debug)]
 pub struct DashboardData {
@@ -152,6 +156,9 @@ fn render_overview(data: &DashboardData) -> Html {
     let status = &data.status;
     let services: Vec<&str> = status.services.iter().map(|service| &*service.service).collect();
     html! {
+        nav.trail #sections aria-label="Sections" {
+            @for (id, title) in SECTION_LINKS { a href={ "#" (id) } { (title) } }
+        }
         section #wrong { (problems::render_problems(data)) }
         (totals::render_totals(data))
         section #clusters { (clusters::render_clusters(data)) }
