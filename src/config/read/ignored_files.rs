@@ -35,6 +35,12 @@ const NON_TLD_EXTENSIONS: [&str; 4] = ["txt", "db", "hosts", "rev"];
 /// cycle.
 const DIRECTORIES_MAX: usize = 64;
 
+/// Returns whether `name` is that of a documentation file. A load may inspect one, but takes no settings from it.
+pub fn is_document_name(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    DOCUMENT_SUFFIXES.iter().any(|suffix| lower.ends_with(suffix)) && !lower.starts_with("db.")
+}
+
 /// Returns an error for each TOML file among the directory entries `names` that has no matching zone file.
 pub(super) fn find_orphaned_toml_files(
     directory: &SpannedValue<PathBuf>,
@@ -185,10 +191,7 @@ impl IgnoredFileScanner<'_> {
         }
 
         let bytes = bytes.unwrap_or_else(|| read_from(self.lint_fs));
-        if DOCUMENT_SUFFIXES.iter().any(|suffix| lower.ends_with(suffix))
-            && !lower.starts_with("db.")
-            && !has_soa_record(&bytes)
-        {
+        if is_document_name(name) && !has_soa_record(&bytes) {
             return None;
         }
 

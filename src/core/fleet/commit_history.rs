@@ -2,7 +2,8 @@
 //!
 //! The *history* is [`GitSyncState::good_commits`]. The entries before the active commit were *rolled back*, and those after
 //! it are the *earlier* commits, which a rollback without an ID returns to one by one. A rolled-back commit stays listed until
-//! the server follows the branch again, so that a resume without the repository can recognize it.
+//! the server follows the branch again, so that a resume without the repository can recognize it. A commit that changes
+//! none of the loaded files replaces its predecessor.
 //!
 //! A member that was down has no such entries, so each rollback and resume of a fleet also carries
 //! [`GitSyncState::rolled_back`].

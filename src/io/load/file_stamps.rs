@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::disk::list_files;
-use steerdns_config::read::has_config_extension;
+use super::disk::{list_files, read_file};
+use steerdns_config::read::{has_config_extension, is_document_name};
 
 /// Files in the git directory that change with every commit and checkout.
 const GIT_HEAD_FILES: [&str; 2] = ["HEAD", "logs/HEAD"];
@@ -58,9 +58,7 @@ impl FileStamps {
 
     /// Records the names in a directory. `None` means that it could not be listed.
     pub(super) fn record_directory(&mut self, path: &Path, names: Option<&[String]>) {
-        let names =
-            names.map(|names| names.iter().filter(|name| has_config_extension(name)).cloned().collect());
-        self.directories.entry(path.to_owned()).or_insert(names);
+        self.directories.entry(path.to_owned()).or_insert(names.map(select_config_names));
     }
 
     /// Records the [`GIT_HEAD_FILES`] of each working tree that contains recorded files, so that a new commit
@@ -103,6 +101,32 @@ impl FileStamps {
         files.map(|(path, _)| &**path).chain(directories.map(|(path, _)| &**path))
     }
 
+    /// Returns whether the load, which read the working copy `tree`, would have found the same configuration in `other`.
+    pub fn has_same_contents(&self, tree: &Path, other: &Path) -> bool {
+        for (path, names) in &self.directories {
+            let Ok(relative) = path.strip_prefix(tree) else { continue };
+            if list_files(&other.join(relative)).ok().as_deref().map(select_config_names) != *names {
+                return false;
+            }
+        }
+
+        let mut has_compared = false;
+        for path in self.readable_files() {
+            let Ok(relative) = path.strip_prefix(tree) else { continue };
+            // These are read only for diagnostics.
+            let name = relative.file_name().unwrap_or_default().to_string_lossy();
+            if is_document_name(&name) || relative == Path::new("steerdns.toml") {
+                continue;
+            }
+
+            match (read_file(path), read_file(&other.join(relative))) {
+                (Ok(contents), Ok(other_contents)) if contents == other_contents => has_compared = true,
+                _ => return false,
+            }
+        }
+        has_compared
+    }
+
     /// Returns whether a working tree that contains recorded files has a recent git lock file.
     pub fn is_git_busy(&self, now: SystemTime) -> bool {
         self.git_directories().iter().any(|git_dir| {
@@ -118,6 +142,10 @@ impl FileStamps {
             parents.chain(self.directories.keys().map(|path| &**path)).collect();
         directories.into_iter().filter_map(find_git_directory).collect()
     }
+}
+
+fn select_config_names(names: &[String]) -> BTreeSet<String> {
+    names.iter().filter(|name| has_config_extension(name)).cloned().collect()
 }
 
 fn find_git_directory(directory: &Path) -> Option<PathBuf> {

@@ -36,6 +36,7 @@ use steerdns_io::admin::error::{AdminError, AdminErrorKind};
 use steerdns_io::clock::unix_now;
 use steerdns_io::git::command::{GitError, GitLimits};
 use steerdns_io::git::mirror::GitMirror;
+use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::state::{self, COMMITS_FILE, StoredCommits};
 
 /// Timeout for one git command. It allows for the first fetch of a large repository over a slow link.
@@ -60,6 +61,8 @@ pub(crate) struct GitSync {
     reload_notices: String,
     /// When this process last activated a commit, and the warnings about it.
     last_activation: Option<(Instant, String)>,
+    /// The files of the commit that this process last activated.
+    loaded_files: FileStamps,
     /// Why the commit in `status.rejected` was rejected.
     rejection_kind: AdminErrorKind,
     pub(super) state_dir: PathBuf,
@@ -129,6 +132,7 @@ impl GitSync {
             mirror,
             reload_notices: String::new(),
             last_activation: None,
+            loaded_files: FileStamps::default(),
             rejection_kind: AdminErrorKind::Conflict,
             state_dir: config.state.clone(),
             status,
@@ -314,9 +318,19 @@ impl GitSync {
     ) -> Result<String, AdminError> {
         let ancestry_check =
             check_ancestry(&self.mirror, newest, &self.status.active_commit, self.git_limit());
-        let history = self.status.history_after_following(newest);
+        let previous = Arc::clone(&self.status.active_commit);
+        let mut history = self.status.history_after_following(newest);
         match ancestry_check.and_then(|()| self.apply_commit(newest, ReloadKind::Normal, confirmation)) {
             Ok(warnings) => {
+                // A rollback to a commit with the same configuration would change nothing.
+                let previous_tree = self.mirror.working_copy_path(&previous);
+                if previous != *newest
+                    && self
+                        .loaded_files
+                        .has_same_contents(&self.mirror.working_copy_path(newest), &previous_tree)
+                {
+                    history.retain(|id| *id != previous);
+                }
                 self.save_history(history);
                 self.audit_commit(newest, Ok("applied".into()));
                 Ok(warnings)
@@ -394,6 +408,7 @@ impl GitSync {
         self.report_commit(id, CommitAction::Activated);
         self.last_activation = Some((Instant::now(), format_lines(&reload_report.warnings, &tree)));
         self.reload_notices = format_lines(&reload_report.notices, &tree);
+        self.loaded_files = reload_report.loaded_files;
         Ok(self.reload_notices.clone())
     }
 

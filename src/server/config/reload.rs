@@ -281,7 +281,7 @@ impl ConfigReloader {
             && confirmation != OperatorConfirmation::LastGood;
         let last_good_source = is_good.then(|| LastGoodSource {
             config: Arc::clone(&self.active_config),
-            file_versions,
+            file_versions: file_versions.clone(),
             commit: loaded.plan.settings.commit.clone(),
             unusable_sources: loaded.unusable_files.clone(),
         });
@@ -303,15 +303,8 @@ impl ConfigReloader {
         {
             changes.remarks.push(format!("kept the last known good version of {}", fault.file));
         }
-        let report = report_reload(
-            &loaded,
-            changes,
-            table,
-            removed.as_ref(),
-            stale_serials,
-            &self.startup_config,
-            &self.context.stats,
-        );
+        let report =
+            report_reload(self, &loaded, file_versions, changes, table, removed.as_ref(), stale_serials);
         self.stage = ReloadStage::Activating(reply, report);
 
         let pending_removals = (confirmation == OperatorConfirmation::LastGood)
@@ -376,21 +369,22 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
     })
 }
 
-/// Logs what a successful reload changes, and returns the reply. Settings that differ from
-/// `startup_config` and require a restart are listed, and recorded in `stats`.
+/// Logs what a successful reload changes, and returns the reply. Settings that differ from those at
+/// startup and require a restart are listed, and recorded in the server's stats.
 fn report_reload(
+    reloader: &ConfigReloader,
     loaded: &LoadedConfig,
+    loaded_files: FileStamps,
     changes: ReloadChanges,
     table: Option<String>,
     destructive: Option<&LargeRemoval>,
     stale_serials: &[Diagnostic],
-    startup_config: &ServerConfig,
-    stats: &ServerStats,
 ) -> ReloadReport {
+    let stats = &reloader.context.stats;
     let mut message = String::from("reloaded");
     changes.remarks.iter().for_each(|text| message += &format!("; {text}"));
 
-    let changed = startup_config.changes_requiring_restart(&loaded.server);
+    let changed = reloader.startup_config.changes_requiring_restart(&loaded.server);
     if !changed.is_empty() {
         message += &format!("; restart required to apply changes to {}", changed.join(", "));
     }
@@ -417,6 +411,7 @@ fn report_reload(
         summary: [vec![message], new_findings.clone()].concat().join("\n"),
         warnings: render_lines(&warnings),
         notices: [new_findings, changes.remarks, removal_warning].concat(),
+        loaded_files,
     }
 }
 

@@ -23,6 +23,7 @@ use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::requests::DrillRequest;
 use steerdns_io::admin::responses::{DrillDescription, DrillStatus};
 use steerdns_io::load::TrackedLoad;
+use steerdns_io::load::file_stamps::FileStamps;
 
 /// Maximum number of queued requests before senders block. A longer queue would only hide a bug.
 const QUEUE_CAPACITY: usize = 64;
@@ -87,6 +88,7 @@ pub(crate) struct ReloadReport {
     /// What the reload added, removed, renamed or ended, new notes, serials that did not increase, and how many nodes
     /// failed a changed health check.
     pub(crate) notices: Vec<String>,
+    pub(crate) loaded_files: FileStamps,
 }
 
 #[derive(Debug)]

@@ -90,6 +90,32 @@ fn run_rollback(server: &ServerProcess, args: &[&str]) -> (bool, String) {
 }
 
 #[test]
+fn rollback_skips_unrelated_commits_but_not_a_change_of_a_geofeed() {
+    let (fixture, repository) = git_fixture();
+    let one = commit_marker(&fixture, &repository, "one");
+    let server = fixture.start_warm_server();
+    wait_for_commit(&server, &one, "one");
+    let two = commit_marker(&fixture, &repository, "two");
+    wait_for_commit(&server, &two, "two");
+
+    let geofeed = fs::read_to_string(fixture.path("upstream/own.csv")).unwrap() + "11.200.0.0/16,DE,,,\n";
+    for (file, text) in
+        [("own.csv", geofeed.as_str()), ("README.md", "Zones\n"), ("zones/README.md", "Zones\n")]
+    {
+        fixture.write_file(&format!("upstream/{file}"), text);
+        let id = repository.commit_all(file);
+        server.cli_stdout(&["reload"]);
+        wait_for_commit(&server, &id, "two");
+    }
+
+    for expected in [two, one] {
+        let (is_success, output) = run_rollback(&server, &["--reason", "a test"]);
+        assert!(is_success, "{output}");
+        assert_eq!(query_commit(&server), expected);
+    }
+}
+
+#[test]
 fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows() {
     let (fixture, repository) = git_fixture();
     let one = commit_marker(&fixture, &repository, "one");
