@@ -20,7 +20,7 @@ use crate::listeners::query_service::QueryService;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::fleet::local::LocalMember;
-use steerdns_io::state::StateDirLock;
+use steerdns_io::state::{COMMITS_FILE, OVERRIDES_FILE, StateDirLock, WITHDRAWAL_FILE};
 use steerdns_net::socket_pool::SocketPool;
 
 /// The maximum time for the new process to read the state directory and start answering. It is short because
@@ -28,6 +28,8 @@ use steerdns_net::socket_pool::SocketPool;
 const MAX_START_TIME: Duration = Duration::from_secs(30);
 /// How long the fleet's connections get to send the announcement of a handover before they close.
 const ANNOUNCEMENT_TIME: Duration = Duration::from_millis(100);
+/// The state files with the effects of operators' commands.
+const COMMAND_FILES: [&str; 3] = [OVERRIDES_FILE, WITHDRAWAL_FILE, COMMITS_FILE];
 
 /// The new process of a handover, as the old one sees it. It is killed on drop unless it has taken over.
 #[derive(Debug)]
@@ -68,11 +70,28 @@ impl Server {
                 Ok(_) if self.handle.context.stats.state.readiness.is_shutting_down() => {
                     SHUTTING_DOWN.to_owned()
                 }
-                Ok(successor) => return successor,
+                // Commands may have arrived while the new process was loading.
+                Ok(successor) => match self.describe_unsaved_commands() {
+                    Some(reason) => reason,
+                    None => return successor,
+                },
                 Err(reason) => reason,
             };
             tracker.finish(job.audit, Err(format_failure(&reason))).await;
         }
+    }
+
+    /// Returns why a handover would undo a command, if it would. The new process reads only what is on disk.
+    fn describe_unsaved_commands(&self) -> Option<String> {
+        let faults = self.handle.context.stats.state.write_errors.faults();
+        let fault = faults.iter().find(|fault| COMMAND_FILES.iter().any(|file| **file == *fault.file))?;
+        Some(format!(
+            "the new process would undo the changes in `{}`, which cannot be written ({}); repair the disk of `{}`, \
+             and try again",
+            fault.file,
+            fault.reason,
+            self.handle.handover.startup_config.state.display()
+        ))
     }
 
     /// Stops everything but answering queries, and blocks until this process no longer writes the state

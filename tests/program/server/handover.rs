@@ -138,6 +138,27 @@ fn fail_to_replace(server: &ServerProcess, options: &[&str], status: i32) -> Str
     message
 }
 
+#[test]
+fn handover_fails_until_a_drain_is_saved() {
+    let fixture = create_fixture();
+    let server = start_server(&fixture, &[]);
+    let obstacle = fixture.path("state/overrides.json.new");
+    fs::create_dir(&obstacle).unwrap();
+    assert!(!server.run_cli(&["drain", "sin/sin-1", "--reason", "a test"]).status.success());
+
+    let message = fail_to_replace(&server, &[], 1);
+    assert!(message.contains("`overrides.json`, which cannot be written"), "{message}");
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
+
+    // Other unwritten files do not block a handover.
+    fs::create_dir(fixture.path("state/last-good.tar.new")).ok();
+    fs::remove_dir(&obstacle).unwrap();
+    server.wait_for_log(0, "wrote `overrides.json` successfully");
+    server.cli_stdout(&["reload"]);
+    let _successor = replace(&server);
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.12"]);
+}
+
 /// Waits until a scripted new process has written the old one's request to start to the file `received`.
 fn wait_until_suspended(fixture: &ServerFixture) {
     wait_until("the old process is suspended", || {
