@@ -165,6 +165,20 @@ fn comment_on_roles_shows_settings_that_pass_the_check() {
 }
 
 #[test]
+fn services_share_a_check_only_if_it_is_equal() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = "--cluster sin=192.0.2.1 --service a=tcp:9000,b=tcp:9001,c=tcp:9000,d=http,e=http";
+    let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} {flags}"));
+    assert_eq!(code, 0, "{output}");
+
+    let services = read_file(dir.path(), "zones/live.example.com.toml");
+    let checks: Vec<&str> = services.lines().filter_map(|line| line.strip_prefix("check = ")).collect();
+    assert_eq!(checks.join(" ").replace('"', ""), "a b a d e", "HTTP checks differ in their host");
+    assert_eq!(read_file(dir.path(), "zones/clusters.toml").matches("[check.").count(), 4);
+    check_diagnostics(dir.path());
+}
+
+#[test]
 fn joining_a_fleet_adds_no_finding() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run_init(dir.path(), &format!("{ZONE_FLAG} --cluster sin=192.0.2.1"));

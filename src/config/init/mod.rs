@@ -71,7 +71,7 @@ pub struct InitNode {
     pub probe: Option<String>,
 }
 
-/// A service in the initial configuration, with its own check.
+/// A service in the initial configuration, and its check.
 #[derive(Clone, Debug)]
 pub struct InitService {
     /// One label below the zone, or `@`.

@@ -1,5 +1,6 @@
 //! Renders the initial configuration files and the zone's delegation.
 
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -66,18 +67,33 @@ impl InitConfig {
             text += &format!("# {}\n# {}\n", comments.roles, comments.node_roles);
         }
 
-        let checks: Vec<String> = self.services.iter().map(|service| self.render_check(service)).collect();
+        let mut checks = Vec::new();
+        for (service, key) in self.services.iter().zip(self.check_keys()) {
+            if key == service.check_key() {
+                checks.push(format!("[check.{key}]\n{}", self.render_check(service)));
+            }
+        }
         text += &format!("\n# {}\n{}", comments.check, checks.join("\n"));
         text.extend(self.clusters.iter().map(|cluster| self.render_cluster(cluster)));
         text
     }
 
+    /// Returns the key of each service's check. Equal checks are one check, which is named after its first service.
+    fn check_keys(&self) -> Vec<&str> {
+        let mut keys_by_settings = HashMap::new();
+        let mut keys = Vec::new();
+        for service in &self.services {
+            keys.push(*keys_by_settings.entry(self.render_check(service)).or_insert(service.check_key()));
+        }
+        keys
+    }
+
+    /// Omits the table header.
     fn render_check(&self, service: &InitService) -> String {
         let comments = self.comments();
         let (kind, port) = self.check_protocol(service);
         let kind_line = format!("kind = \"{kind}\"");
         let mut lines = vec![
-            format!("[check.{}]", service.check_key()),
             if kind == "tcp" { append_comment(kind_line, comments.tcp) } else { kind_line },
             format!("port = {port}"),
         ];
@@ -158,10 +174,10 @@ impl InitConfig {
     fn render_services_config(&self) -> String {
         let comments = self.comments();
         let mut text = format!("# {}\n", comments.services);
-        for service in &self.services {
+        for (service, check_key) in self.services.iter().zip(self.check_keys()) {
             let key = if service.name == "@" { format_toml_string("@") } else { service.name.clone() };
             let header = append_comment(format!("[service.{key}]"), &self.service_fqdn(service));
-            text += &format!("\n{header}\ncheck = \"{}\"\n", service.check_key());
+            text += &format!("\n{header}\ncheck = \"{check_key}\"\n");
 
             let backup =
                 if service.name == "@" { "backup".into() } else { format!("{}-backup", service.name) };
