@@ -78,7 +78,7 @@
 //! - **Dynamic update** (RFC 2136): `server/dynamic_update` journals and replicates it before it responds.
 //! - **Inventory**: `server/inventory` fetches a cluster's list of nodes, and the publisher applies it
 //!   without a reload.
-//! - **Prediction** (`drill --live`): the command copies the server's state into a publisher of its own
+//! - **Prediction** (`drill`): the command copies the server's state into a publisher of its own
 //!   (`core/authority/publisher/live_state`), and simulates the failure there.
 //! - **Latency and load**: `server/traffic/balancer` reranks the clusters once a second.
 //! - **Graphs and traffic shares**: `server/series` samples the query and probe counters once a second.

@@ -162,7 +162,7 @@ fn every_command_reaches_the_demo_from_an_empty_directory() {
     );
     let without_sin = host.run_ok(&[&explain_args[..], &["--down", "sin"]].concat());
     assert!(without_sin.contains("answer   jkt ("), "the demo's configuration is used: {without_sin}");
-    assert!(host.run_ok(&["drill", "--kill", "sin-1"]).starts_with("sin/sin-1 down (1 node)"));
+    assert!(host.run_ok(&["drill", "--kill", "sin-1"]).contains("\nsin/sin-1 down (1 node)"));
     let (_, output) = host.run_in("elsewhere", &["drill", "--real", "--kill", "sin-1"]);
     assert!(output.contains("cannot prompt for confirmation"), "{output}");
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::live_notes::{LiveNotes, is_in_slow_start};
 use super::simulation::SimulationBaseline;
 use super::stored_nodes::StoredNodes;
-use crate::cli::support::control_client::ControlClient;
+use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::live_state::LiveState;
@@ -21,6 +21,17 @@ pub(crate) struct LiveServer {
 impl LiveServer {
     pub(crate) fn fetch(server: &ControlClient) -> Result<LiveServer, String> {
         Ok(LiveServer { state: server.get_typed("/live-state")? })
+    }
+
+    /// Returns `None` if no server is running. Fails if one may be running, but does not report its state.
+    pub(crate) fn fetch_if_running(server: &ControlClient) -> Result<Option<LiveServer>, String> {
+        match server.get("/live-state") {
+            Ok(reply) => Ok(Some(LiveServer { state: parse_reply(&reply)? })),
+            Err(ControlError::Unreachable(_)) => Ok(None),
+            Err(error) => {
+                Err(format!("{error}; alternatively, use --offline to assume that all nodes are up"))
+            }
+        }
     }
 
     pub(crate) fn inventory_nodes(&self) -> StoredNodes {

@@ -40,8 +40,9 @@ use steerdns_io::load::{ConfigLoader, find_clone};
 /// Simulate a failure, or inject one with --real.
 ///
 /// Uses the configuration to predict how the failure affects client routing, latency and cluster utilization.
-/// Without --kill, simulates the worst single failure of each kind: node, cluster and region. Assumes that
-/// all other nodes are up, unless --live is set.
+/// Without --kill, simulates the worst single failure of each kind: node, cluster and region. Starts from
+/// the running server's current health, overrides and nodes. If no server is running, assumes that all other
+/// nodes are up.
 ///
 /// With --real, the running server treats the nodes as failed, and the drill measures how quickly they are
 /// removed from rotation.
@@ -60,11 +61,13 @@ pub(super) struct DrillArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = ImpactFormat::Text)]
     format: ImpactFormat,
-    /// Start from the running server's current health, overrides and inventory nodes, and weight clients by
-    /// how often it has recently returned each cluster; the weights apply to rerouted traffic, cluster load
-    /// and --fail-if-moved
+    /// Require a running server, and weight clients by how often it has recently returned each cluster; the
+    /// weights apply to rerouted traffic, cluster load and --fail-if-moved
     #[arg(long)]
     live: bool,
+    /// Use only the configuration, not the running server; assumes that all other nodes are up
+    #[arg(long, conflicts_with = "live")]
+    offline: bool,
     /// Assumed utilization of each cluster that has clients, as a percentage of its `capacity`; with --live, of
     /// the busiest cluster
     #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
@@ -88,7 +91,7 @@ pub(super) struct DrillArgs {
 
 /// The note on a simulation that does not start from a running server's state.
 const OFFLINE_NOTE: &str =
-    "This simulation ignores current outages and runtime overrides; use `--live` to include them.";
+    "This simulation uses no running server, so it ignores current outages and runtime overrides.";
 
 /// Why a drill produced no result.
 #[derive(derive_more::From)]
@@ -135,7 +138,13 @@ impl DrillArgs {
         let loaded =
             loaded.map_err(|diagnostics| DrillError::Failed(format_full_diagnostics(diagnostics)))?;
 
-        let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
+        let live = if self.offline {
+            None
+        } else if self.live {
+            Some(LiveServer::fetch(&self.server)?)
+        } else {
+            LiveServer::fetch_if_running(&self.server)?
+        };
         let state_dir = &loaded.server.state;
         let plan = match &live {
             Some(live) => {
@@ -156,11 +165,15 @@ impl DrillArgs {
             Some(live) => {
                 let (simulation, mut notes) = live.start_simulation(&plan, &down);
                 live.check_configuration(&plan, "the configuration on disk", &mut notes);
-                let counts = AnswerWeights::fetch(&self.server)?;
-                counts.add_warning_to(&mut notes);
-                let demand = counts.by_cluster().map_or(DemandModel::ClusterSize, |counts| {
-                    DemandModel::AnswerCounts(simulation.reassign_answer_counts(counts, &locations))
-                });
+                let mut demand = DemandModel::ClusterSize;
+                if self.live {
+                    let weights = AnswerWeights::fetch(&self.server)?;
+                    weights.add_warning_to(&mut notes);
+                    if let Some(counts) = weights.by_cluster() {
+                        demand =
+                            DemandModel::AnswerCounts(simulation.reassign_answer_counts(counts, &locations));
+                    }
+                }
                 (simulation, demand, Some(notes))
             }
             None => (SimulationBaseline::new(&plan, &down), DemandModel::ClusterSize, None),
@@ -364,7 +377,7 @@ fn impacts_section(
     };
     let title = "Simulated drill".into();
     let columns = vec!["Failure", "Impact"];
-    let remarks = notes.map_or_else(|| vec![OFFLINE_NOTE.replace('`', "")], LiveNotes::to_lines);
+    let remarks = notes.map_or_else(|| vec![OFFLINE_NOTE.to_owned()], LiveNotes::to_lines);
     ReportSection { title, columns, rows: impacts.iter().map(row).collect(), remarks }
 }
 

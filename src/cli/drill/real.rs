@@ -28,7 +28,7 @@ use steerdns_server::DRILL_POLL_INTERVAL;
 pub(crate) struct LiveDrillArgs {
     /// Run a live drill: the running server treats the nodes selected with --kill as failed, and the drill
     /// measures how quickly they are removed from rotation
-    #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
+    #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "offline", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
     real: bool,
     /// Duration of the live drill, at most 10m
     #[arg(

@@ -43,7 +43,7 @@ fn has_warning(prediction: &Value, text: &str) -> bool {
 #[test]
 fn live_drill_does_not_fail_over_to_a_cluster_that_is_down() {
     let (fixture, server) = start_without_london();
-    let offline = run_json(&server, &["drill", "--kill", "fra"]);
+    let offline = run_json(&server, &["drill", "--kill", "fra", "--offline"]);
     assert!(destinations_of_frankfurt(&offline["services"]).contains(&"lhr") && offline["live"].is_null());
     let live = run_json(&server, &["drill", "--kill", "fra", "--live"]);
     assert_eq!(destinations_of_frankfurt(&live["services"]), ["sin"]);
@@ -56,6 +56,11 @@ fn live_drill_does_not_fail_over_to_a_cluster_that_is_down() {
     server.cli_stdout(&["down", "sin", "--why", "a test"]);
     let live = run_json(&server, &["drill", "--kill", "fra", "--live"]);
     assert!(live["unanswered"].as_f64().unwrap() > 0.99, "{live:#}");
+    let gate = ["drill", "--kill", "fra", "--fail-if-unanswered"];
+    assert_eq!(server.run_cli(&gate).status.code(), Some(1), "the server's state applies by default");
+    server.cli_stdout(&[&gate[..], &["--offline"]].concat());
+    assert!(run_json(&server, &gate[..3])["queries"].is_null(), "only --live weights by queries");
+
     let report = fixture.path("drill.md");
     let text = server.cli_stdout(&["drill", "--kill", "fra", "--live", "--report", report.to_str().unwrap()]);
     for text in [text, std::fs::read_to_string(report).unwrap()] {
