@@ -4,18 +4,12 @@
 //! A list's *home* is the cluster that its clients get before a failure or a change. Its *reference* is the cluster
 //! whose size indicates how many clients the list has. A cluster's *market* is the lists that have it as their reference.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::steering::compile::PolicyMap;
 use crate::topology::cluster::{Cluster, ClusterId, Inventory, NodeOrigin};
 
 /// The smallest share of the addresses that can fill a cluster: about one IPv4 /16. Small countries and carriers have
 /// more, and an office that a rule sends to a standby has far less.
 const MARKET_SHARE_MIN: f64 = 1e-5;
-
-/// Traffic shares make the rates of clusters depend on each other. Each round settles at least one more link of such a
-/// chain.
-const RATE_ROUNDS: usize = 16;
 
 /// Returns the fraction of a cluster that this share of the addresses can fill.
 pub(super) fn fill_fraction(address_share: f64) -> f64 {
@@ -65,72 +59,36 @@ fn count_nodes(cluster: &Cluster) -> f64 {
     nodes.max(1.0)
 }
 
-/// Returns each list's reference, which is its home unless that is a CDN. `list_shares` has each list's share of the
-/// addresses.
+/// Returns each list's reference, which is its home unless that is a CDN.
 ///
-/// A traffic share is a known split, so all of its parts have the same reference. That is the nearest of their clusters
-/// if it also has a market outside of any share, unlike a canary. Otherwise it is the cluster of the largest part.
+/// A traffic share moves clients, but does not change how many there are. So all of its parts have the reference that their
+/// clients would have without it. If that is a CDN, they have the first own cluster among the parts.
 pub(super) fn find_reference_clusters(
     map: &PolicyMap,
     homes: &[Option<ClusterId>],
-    list_shares: &[f64],
     inventory: &Inventory,
 ) -> Vec<Option<ClusterId>> {
     let mut references: Vec<Option<ClusterId>> =
         homes.iter().map(|home| home.filter(|id| !inventory.cluster(*id).is_external())).collect();
 
-    let split_lists: BTreeSet<u32> = map.split_lists().flatten().map(|(_, list)| *list).collect();
-    let mut unsplit_shares = vec![0.0_f64; inventory.clusters.len()];
-    for ((list, reference), share) in (0..).zip(&references).zip(list_shares) {
-        if let Some(id) = reference
-            && !split_lists.contains(&list)
-        {
-            unsplit_shares[usize::from(id.0)] += share;
-        }
-    }
-
-    for parts in map.split_lists() {
-        let own_parts: Vec<(usize, ClusterId)> = parts
-            .iter()
-            .filter_map(|(buckets, list)| Some((buckets.len(), references[*list as usize]?)))
-            .collect();
-        let Some(&(_, largest)) = own_parts.iter().max_by_key(|(len, _)| *len) else { continue };
-
-        let ranking = &map.lists[parts[0].1 as usize];
-        let rtts = own_parts.iter().filter_map(|(_, id)| Some((ranking.rtt_ms(*id)?, *id)));
-        let reference = match rtts.min_by(|a, b| a.0.total_cmp(&b.0)) {
-            Some((_, nearest)) if unsplit_shares[usize::from(nearest.0)] >= MARKET_SHARE_MIN => nearest,
-            _ => largest,
-        };
+    for (original, parts) in map.split_lists().enumerate() {
+        let first_own = parts.iter().find_map(|(_, list)| references[*list as usize]);
+        let reference = references[original].or(first_own);
         for (_, list) in parts {
-            references[*list as usize] = Some(reference);
+            references[*list as usize] = reference;
         }
     }
     references
 }
 
-/// Returns, by cluster ID, the demand of its market per share of the addresses. The market fills the part of the
-/// cluster that traffic shares of other markets do not use. `spaces` has the shares of the addresses by home, and then
-/// by reference.
-pub(super) fn compute_market_rates(
-    sizes: &[f64],
-    fills: &[f64],
-    spaces: &[BTreeMap<usize, f64>],
-) -> Vec<f64> {
-    let mut rates = vec![0.0_f64; sizes.len()];
-    for _ in 0..RATE_ROUNDS {
-        for (home, markets) in spaces.iter().enumerate() {
-            let own_space = markets.get(&home).copied().unwrap_or(0.0);
-            if own_space <= 0.0 {
-                continue;
-            }
-
-            let others = markets.iter().filter(|(reference, _)| **reference != home);
-            let taken: f64 = others.map(|(reference, space)| *space * rates[*reference]).sum();
-            rates[home] = (sizes[home] - taken).max(0.0) * fills[home] / own_space;
-        }
-    }
-    rates
+/// Returns the cluster whose size must cover a list's clients. The clients that a share sends to a CDN are in
+/// addition to those that fill their reference.
+pub(super) fn find_filled_cluster(
+    home: Option<ClusterId>,
+    reference: Option<ClusterId>,
+    inventory: &Inventory,
+) -> Option<ClusterId> {
+    if inventory.cluster(home?).is_external() { None } else { reference }
 }
 
 /// Returns, for each list, the factor that converts a share of the addresses into a share of one service's clients by
@@ -142,15 +100,15 @@ pub(super) fn compute_size_factors(
     inventory: &Inventory,
 ) -> Vec<f64> {
     let sizes = estimate_sizes(inventory);
-    let references = find_reference_clusters(map, homes, list_shares, inventory);
+    let references = find_reference_clusters(map, homes, inventory);
 
     let mut lists = Vec::new();
     let mut own_shares = vec![0.0_f64; sizes.len()];
     for (list, (home, &share)) in homes.iter().zip(list_shares).enumerate() {
         let Some(home) = *home else { continue };
         let reference = references[list].unwrap_or(home);
-        if reference == home {
-            own_shares[usize::from(home.0)] += share;
+        if reference == home || !inventory.cluster(home).is_external() {
+            own_shares[usize::from(reference.0)] += share;
         }
         lists.push((list, usize::from(reference.0), share));
     }

@@ -90,11 +90,12 @@ fn standby_with_an_office_or_a_small_service_is_nearly_empty() {
 }
 
 #[test]
-fn share_keeps_its_proportions_and_fills_no_cluster_beyond_the_peak() {
+fn share_divides_the_audience_that_the_clusters_would_have_without_it() {
     for (capacities, share, expected) in [
-        ([100, 100], "sin = 96, fra = 4", [0.6, 0.025]),
-        ([100, 100], "own = 80, fra = 20", [0.6, 0.15]),
-        ([1000, 100], "sin = 60, fra = 40", [0.09, 0.6]),
+        ([300, 100], "sin = 75, fra = 25", [PEAK, PEAK]),
+        ([100, 100], "own = 80, fra = 20", [0.96, 0.24]),
+        ([1000, 100], "sin = 60, fra = 40", [0.396, 2.64]),
+        ([970, 30], "own = 40, fra = 60", [240.0 / 970.0, 12.0]),
     ] {
         let plan = two_sites(capacities, &format!("share = {{ {share} }}"), "");
         let loads = predict_impact(&plan, &["sin"], &[]).clusters;
@@ -282,12 +283,11 @@ fn renamed_services_keep_their_own_loads_in_any_order() {
 fn share_of_another_market_does_not_shrink_a_clusters_own() {
     let germany = "{ from.country = ['DE'], share = { fra = 90, sin = 10 } }";
     let old = two_sites([100, 100], &format!("rule = [{germany}]"), "");
-    assert_utilization(&old, "sin", &[], "fra", [PEAK, 2.0 * PEAK]);
+    assert_utilization(&old, "sin", &[], "fra", [0.9 * PEAK, 2.0 * PEAK]);
 
-    // Singapore's market counts for 100, and Germany's for 100 / 0.9.
     let rules = format!("rule = [{germany}, {{ from.country = ['SG'], prefer = ['fra'] }}]");
     let by_size = compare(old, two_sites([100, 100], &rules, "")).by_size;
-    assert!((by_size - 0.9 / 1.9).abs() < 0.01, "{by_size}");
+    assert!((by_size - 0.5).abs() < 0.01, "{by_size}");
 }
 
 #[test]
@@ -297,9 +297,7 @@ fn cluster_with_the_smaller_part_of_its_own_market_still_sizes_that_market() {
     let new =
         two_sites([100, 400], &format!("rule = [{half}, {{ from.country = ['SG'], prefer = ['fra'] }}]"), "");
 
-    // Both halves of Singapore have as many clients, and 1.4 halves fill its cluster.
-    let half_size = 100.0 / 1.4;
-    assert_near(compare(old, new).by_size, half_size / (2.0 * half_size + 400.0));
+    assert_near(compare(old, new).by_size, 50.0 / (100.0 + 400.0));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{BaselineGroup, ImpactBaseline};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
 use crate::authority::impact::cluster_sizes::{
-    compute_market_rates, estimate_sizes, fill_fraction, find_reference_clusters,
+    estimate_sizes, fill_fraction, find_filled_cluster, find_reference_clusters,
 };
 use crate::authority::impact::map_overlay::for_each_overlap;
 use crate::authority::impact::route_succession::{is_same_map, pair_routes};
@@ -20,8 +20,8 @@ use crate::topology::geo::location_table::LocationTable;
 /// How clients are weighted. Each service is also weighted by its `demand`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DemandModel {
-    /// With all nodes up, each cluster that has its own nodes and clients is at the peak utilization, unless a
-    /// traffic share, a tiny rule or a small `demand` shows that it has less. If none of them has a capacity, all
+    /// With all nodes up and without traffic shares, each cluster that has its own nodes and clients is at the peak
+    /// utilization, unless a tiny rule or a small `demand` shows that it has less. If none of them has a capacity, all
     /// client addresses count equally, and the busiest cluster is at the peak utilization.
     ClusterSize,
     /// By a server's answer counts per cluster key. A cluster's count is divided among its clients, and the busiest
@@ -157,7 +157,7 @@ impl ImpactBaseline<'_> {
         rates
     }
 
-    /// Sets the list rates so that each cluster's demand with all nodes up is at most its size. Returns `false`, and changes
+    /// Sets the list rates so that the demand of each cluster's market is at most its size. Returns `false`, and changes
     /// nothing, if no cluster with its own nodes has both clients and a capacity.
     fn weight_by_size(&mut self) -> bool {
         let before = self.before;
@@ -167,7 +167,7 @@ impl ImpactBaseline<'_> {
         let homes: Vec<Vec<Option<ClusterId>>> =
             self.groups.iter().map(|group| group.find_homes(&healthy)).collect();
 
-        let spaces = self.sum_demand_by_home(&homes);
+        let spaces = self.sum_demand_by_cluster(&homes);
         let has_sizes = inventory.clusters.iter().zip(&spaces).any(|(cluster, space)| {
             *space > 0.0 && !cluster.is_external() && cluster.total_capacity().is_some()
         });
@@ -176,50 +176,38 @@ impl ImpactBaseline<'_> {
         }
 
         let mut references = Vec::new();
+        let mut filled: Vec<Vec<Option<ClusterId>>> = Vec::new();
         for (group, homes) in self.groups.iter().zip(&homes) {
-            let shares: Vec<f64> = (0..homes.len()).map(|list| group.address_share(list, u64::MAX)).collect();
-            references.push(find_reference_clusters(&group.map(plan).policy_map, homes, &shares, inventory));
+            let group_references = find_reference_clusters(&group.map(plan).policy_map, homes, inventory);
+            let lists = homes.iter().zip(&group_references);
+            filled.push(
+                lists.map(|(home, reference)| find_filled_cluster(*home, *reference, inventory)).collect(),
+            );
+            references.push(group_references);
         }
-        let markets = self.sum_demand_by_market(&homes, &references);
-        let fills = self.estimate_fills(&homes, &references);
-        let rates = compute_market_rates(&estimate_sizes(inventory), &fills, &markets);
+
+        let markets = self.sum_demand_by_cluster(&filled);
+        let mut rates = estimate_sizes(inventory);
+        for ((rate, fill), market) in rates.iter_mut().zip(self.estimate_fills(&filled)).zip(markets) {
+            *rate = if market > 0.0 { *rate * fill / market } else { 0.0 };
+        }
 
         for (group, references) in self.groups.iter_mut().zip(references) {
             for (rate, reference) in group.list_rates.iter_mut().zip(references) {
                 *rate = reference.map_or(0.0, |id| rates[usize::from(id.0)]);
             }
         }
-        self.limit_traffic_shares(&homes);
         self.basis = DemandBasis::ClusterSize;
         true
     }
 
-    /// Returns the demand without list rates, by the ID of the home and then by that of the reference cluster.
-    fn sum_demand_by_market(
-        &self,
-        homes: &[Vec<Option<ClusterId>>],
-        references: &[Vec<Option<ClusterId>>],
-    ) -> Vec<BTreeMap<usize, f64>> {
-        let mut markets = vec![BTreeMap::<usize, f64>::new(); self.query_rates.len()];
-        for ((group, homes), references) in self.groups.iter().zip(homes).zip(references) {
-            for (list, home) in homes.iter().enumerate() {
-                if let (Some(home), Some(reference)) = (home, references[list]) {
-                    let demand = markets[usize::from(home.0)].entry(usize::from(reference.0)).or_default();
-                    *demand += group.address_share(list, u64::MAX) * group.demand;
-                }
-            }
-        }
-        markets
-    }
-
-    /// Returns the demand by cluster ID with the current list rates. `homes` has each group's home clusters by list.
-    fn sum_demand_by_home(&self, homes: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
+    /// Returns the demand without list rates by cluster ID. `clusters` has, for each group, the cluster that each list counts for.
+    fn sum_demand_by_cluster(&self, clusters: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
         let mut demand = vec![0.0; self.query_rates.len()];
-        for (group, homes) in self.groups.iter().zip(homes) {
-            for (list, home) in homes.iter().enumerate() {
-                if let Some(home) = home {
-                    let rate = group.list_rates[list] * group.demand;
-                    demand[usize::from(home.0)] += group.address_share(list, u64::MAX) * rate;
+        for (group, clusters) in self.groups.iter().zip(clusters) {
+            for (list, cluster) in clusters.iter().enumerate() {
+                if let Some(id) = cluster {
+                    demand[usize::from(id.0)] += group.address_share(list, u64::MAX) * group.demand;
                 }
             }
         }
@@ -228,20 +216,14 @@ impl ImpactBaseline<'_> {
 
     /// Returns the fraction of each cluster that its own clients fill. It is below 1 for a standby whose only clients
     /// are a few networks, or those of a service with less `demand` than the one that it stands by for.
-    fn estimate_fills(
-        &self,
-        homes: &[Vec<Option<ClusterId>>],
-        references: &[Vec<Option<ClusterId>>],
-    ) -> Vec<f64> {
+    fn estimate_fills(&self, filled: &[Vec<Option<ClusterId>>]) -> Vec<f64> {
         let mut served = vec![0.0_f64; self.query_rates.len()];
         let mut largest = vec![f64::MIN_POSITIVE; served.len()];
-        for ((group, homes), references) in self.groups.iter().zip(homes).zip(references) {
+        for (group, filled) in self.groups.iter().zip(filled) {
             let mut shares = vec![0.0; served.len()];
-            for (list, home) in homes.iter().enumerate() {
-                if let Some(home) = home
-                    && references[list] == Some(*home)
-                {
-                    shares[usize::from(home.0)] += group.address_share(list, u64::MAX);
+            for (list, cluster) in filled.iter().enumerate() {
+                if let Some(id) = cluster {
+                    shares[usize::from(id.0)] += group.address_share(list, u64::MAX);
                 }
             }
 
@@ -254,28 +236,6 @@ impl ImpactBaseline<'_> {
             }
         }
         served.iter().zip(largest).map(|(served, largest)| (served / largest).min(1.0)).collect()
-    }
-
-    /// Lowers the rates of all parts of a traffic share if one part would fill its cluster beyond the peak.
-    fn limit_traffic_shares(&mut self, homes: &[Vec<Option<ClusterId>>]) {
-        let before = self.before;
-        let clusters = before.plan.inventory.clusters.iter().zip(self.sum_demand_by_home(homes));
-        let limits: Vec<f64> = clusters
-            .map(|(cluster, demand)| match cluster.total_capacity() {
-                Some(capacity) if !cluster.is_external() => (capacity as f64 / demand).min(1.0),
-                _ => 1.0,
-            })
-            .collect();
-
-        for (group, homes) in self.groups.iter_mut().zip(homes) {
-            for parts in group.map(&before.plan).policy_map.split_lists() {
-                let part_homes = parts.iter().filter_map(|(_, list)| homes[*list as usize]);
-                let limit = part_homes.map(|id| limits[usize::from(id.0)]).fold(1.0, f64::min);
-                for (_, list) in parts {
-                    group.list_rates[*list as usize] *= limit;
-                }
-            }
-        }
     }
 
     /// `cluster_demand` must be that of the address space.
