@@ -8,11 +8,8 @@ use crate::diagnostic::Diagnostic;
 use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
-use steerdns_core::steering::client::unroutable_prefix_len;
 
-const DNS_PORT: u16 = 53;
-
-/// Adds a note for each documentation address of a zone's nameserver, if resolvers may query this server. They
+/// Adds a warning for each documentation address of a zone's nameserver, if resolvers may query this server. They
 /// prefer the zone's address to the parent's glue, so the zone would work only until they look it up.
 pub(super) fn check_nameserver_addresses(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
     if !config.server.listen.iter().any(is_production_listener) {
@@ -32,16 +29,15 @@ pub(super) fn check_nameserver_addresses(config: &ParsedConfig, diagnostics: &mu
             let message = format!("nameserver `{}` has the placeholder address {address}", record.owner);
             let hint = "use the nameserver's public address; resolvers prefer this record to the parent \
                         zone's glue, and then return SERVFAIL";
-            diagnostics.push(Diagnostic::note(span.clone(), message).with_hint(hint));
+            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
         }
     }
 }
 
-/// A private or wildcard address counts only with port 53, as on a cloud machine behind NAT.
+/// A private or wildcard address counts with any port, because it may be behind NAT or a load balancer.
 fn is_production_listener(listen: &SocketAddr) -> bool {
     let address = listen.ip().to_canonical();
-    unroutable_prefix_len(address).is_none()
-        || (listen.port() == DNS_PORT && !address.is_loopback() && !is_documentation(address))
+    !address.is_loopback() && !is_documentation(address)
 }
 
 /// RFC 5737, RFC 3849 and RFC 9637.

@@ -247,20 +247,21 @@ fn ttl_that_is_too_short_only_for_a_fleet_gets_a_note_with_one_that_works() {
 }
 
 #[test]
-fn placeholder_nameserver_addresses_get_a_note_if_resolvers_may_query_the_server() {
-    let count_notes = |listen: &str, second_record: &str| {
+fn placeholder_nameserver_addresses_get_a_warning_if_resolvers_may_query_the_server() {
+    let count_warnings = |listen: &str, second_record: &str| {
         let mut files = init_files("http");
         replace_text(&mut files, "steerdns.toml", "127.0.0.1:5300", listen);
         replace_text(&mut files, "zones/live.example.com.zone", "A     203.0.113.53", second_record);
         files.append("zones/live.example.com.zone", "www A 192.0.2.80\n");
-        severities(&files).iter().filter(|severity| **severity == Severity::Note).count()
+        severities(&files).iter().filter(|severity| **severity == Severity::Warning).count()
     };
-    for listen in ["18.9.0.53:53", "18.9.0.53:5300", "10.0.0.53:53", "0.0.0.0:53", "[::]:53"] {
-        assert_eq!(count_notes(listen, "AAAA 2001:db8::53"), 2, "{listen}");
-        assert_eq!(count_notes(listen, "A 18.9.0.53"), 1, "{listen}");
+    for listen in ["18.9.0.53:53", "18.9.0.53:5300", "10.0.0.53:53", "0.0.0.0:53", "0.0.0.0:5300", "[::]:53"]
+    {
+        assert_eq!(count_warnings(listen, "AAAA 2001:db8::53"), 2, "{listen}");
+        assert_eq!(count_warnings(listen, "A 18.9.0.53"), 1, "{listen}");
     }
-    for listen in ["127.0.0.1:53", "192.0.2.53:53", "[2001:db8::53]:53", "0.0.0.0:5300"] {
-        assert_eq!(count_notes(listen, "A 203.0.113.53"), 0, "{listen}");
+    for listen in ["127.0.0.1:53", "192.0.2.53:53", "[2001:db8::53]:53"] {
+        assert_eq!(count_warnings(listen, "A 203.0.113.53"), 0, "{listen}");
     }
 }
 

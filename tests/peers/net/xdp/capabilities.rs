@@ -10,7 +10,7 @@ use super::veth::{
     xdp_packet_count,
 };
 use super::zone_query;
-use crate::support::fixture::ServerFixture;
+use crate::support::fixture::{ServerFixture, ZONE_TEXT};
 use crate::support::server_process::{ServerProcess, run_steerdns, udp_exchange, wait_until};
 
 const CAP_NET_BIND_SERVICE: u64 = 1 << 10;
@@ -152,6 +152,7 @@ fn check_reports_which_engine_would_answer() {
         ] {
             let fixture = xdp_fixture(&[SERVER_V4], "");
             edit_config(&fixture, old, new);
+            fixture.write_file("zones/live.example.com.zone", &ZONE_TEXT.replace("192.0.2.53", "10.97.0.1"));
             let output = run_steerdns(&["check", "--strict"], &fixture.config_path());
             let stdout = String::from_utf8(output.stdout).unwrap();
             assert!(output.status.success() == passes && stdout.contains(expected), "{new}: {stdout}");
