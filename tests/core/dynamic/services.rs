@@ -189,20 +189,23 @@ fn a_replaced_address_serves_until_its_successor_has_been_probed() {
 }
 
 #[test]
-fn ipv6_in_only_some_clusters_is_listed_until_ipv6_is_set() {
-    for (setting, addresses, is_listed) in
-        [("", 1, true), ("ipv6 = \"far\"", 1, false), ("ipv6 = \"off\"", 0, false)]
-    {
+fn ipv6_in_only_some_clusters_is_served_only_on_request_or_for_a_cluster_without_ipv4() {
+    // The setting, and the number of AAAA records with partial and with complete IPv6.
+    for (setting, partial, complete) in [("", 0, 1), ("ipv6 = \"far\"", 1, 1), ("ipv6 = \"off\"", 0, 0)] {
+        let count = |zone: &mut DynamicZoneFixture, name: &str| {
+            let answer = zone.query_from_network(name, "AAAA", NEAR_SIN);
+            assert_eq!(&*answer.status(), "NOERROR aa", "{setting}");
+            answer.addresses().len()
+        };
         let mut zone = server_with_two_names(setting);
         zone.update_and_probe("ams", &["add app 60 AAAA 2001:db8:9::1", "add six 60 AAAA 2001:db8:9::1"]);
-        for name in ["app", "six"] {
-            let answer = zone.query_from_network(name, "AAAA", NEAR_SIN);
-            assert_eq!((&*answer.status(), answer.addresses().len()), ("NOERROR aa", addresses), "{setting}");
-        }
-        let listed = is_listed.then(|| ("Ipv6Incomplete".to_owned(), ViewerImpact::MaybeRerouted));
-        assert_eq!(viewer_impacts(&zone), Vec::from_iter(listed));
-        zone.update_and_probe("sin", &["add app 60 AAAA 2001:db8:9::2"]);
+        assert_eq!([count(&mut zone, "app"), count(&mut zone, "six")], [partial, complete], "{setting}");
         assert_eq!(viewer_impacts(&zone), []);
+
+        zone.update_and_probe("sin", &["add app 60 AAAA 2001:db8:9::2", "add six 60 A 203.0.113.1"]);
+        assert_eq!([count(&mut zone, "app"), count(&mut zone, "six")], [complete; 2], "{setting}");
+        let listed = setting.is_empty().then(|| ("Ipv6Incomplete".to_owned(), ViewerImpact::MaybeRerouted));
+        assert_eq!(viewer_impacts(&zone), Vec::from_iter(listed));
     }
 }
 

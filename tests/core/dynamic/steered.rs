@@ -303,6 +303,7 @@ fn critical_problem(zone: &DynamicZoneFixture) -> Option<ActiveProblem> {
 fn a_name_without_an_address_up_is_an_outage_though_its_cluster_has_others() {
     let mut zone = server_with_dynamic_names();
     zone.update_and_probe("sin", &["add app 60 AAAA 2001:db8:9::1"]);
+    zone.update_and_probe("ams", &["add app 60 AAAA 2001:db8:9::2"]);
     assert!(problem_summary(&zone).are_viewers_served());
     assert_eq!(critical_problem(&zone), None, "`solo` has no IPv6 address, which is not an outage");
     zone.set_health("203.0.113.2", false);
@@ -384,7 +385,9 @@ fn dynamic_addresses_do_not_move_service_clients_off_a_mostly_failing_cluster() 
 fn a_dynamic_name_whose_ipv6_is_down_gets_nodata_while_its_own_ipv4_works() {
     let mut zone = server_with_dynamic_names();
     zone.update_and_probe("sin", &["add app 60 AAAA 2001:db8:9::1", "add solo 60 AAAA 2001:db8:9::1"]);
+    zone.update_and_probe("ams", &["add app 60 AAAA 2001:db8:9::2"]);
     zone.set_health("2001:db8:9::1", false);
+    zone.set_health("2001:db8:9::2", false);
     zone.set_health("203.0.113.2", false);
     let answer = zone.query_from_network("app", "AAAA", NEAR_SIN);
     assert_eq!(

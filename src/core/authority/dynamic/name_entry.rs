@@ -3,11 +3,12 @@
 //! A nameserver rejects an update that conflicts with another writer's records. Partitioned nameservers may
 //! have accepted both, so `NameEntry::new` resolves each conflict in the same way on all of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::nodes::NodeSet;
 use super::screening::screen_record;
-use crate::authority::plan::dynamic::DynamicZoneConfig;
+use crate::authority::plan::dynamic::{DynamicService, DynamicZoneConfig};
 use crate::dns::dynamic::rrset_write::{RRSET_BYTES_MAX, RrsetWrite, RrsetWriter};
 use crate::dns::wire::name::Name;
 use crate::dns::wire::rdata::is_same_rdata;
@@ -15,6 +16,7 @@ use crate::dns::wire::rdata_rules::is_singleton;
 use crate::dns::zone::compile::DYNAMIC_TTL_S_MAX;
 use crate::dns::zone::record::rtype;
 use crate::steering::service::Ipv6Mode;
+use crate::topology::cluster::ClusterId;
 
 /// Maximum size in bytes of an RRset merged from all writers, including record headers. It fits in one
 /// message with its signatures.
@@ -32,8 +34,8 @@ pub struct NameEntry {
     pub steered: Vec<Arc<RrsetWrite>>,
     /// The nodes of `steered`, and briefly also those that an update has just replaced.
     pub nodes: Option<Arc<NodeSet>>,
-    /// Whether `ipv6 = "off"` hides an AAAA RRset. The name still exists.
-    pub(super) has_hidden_ipv6: bool,
+    /// Why the AAAA RRsets of clusters are hidden, if they are. The name still exists.
+    pub(super) hidden_ipv6: Option<UnservedReason>,
     /// The number of existing names directly below this one.
     pub(super) child_count: u32,
 }
@@ -53,6 +55,8 @@ pub enum UnservedReason {
     Malformed,
     /// The name's service has `ipv6 = "off"`.
     Ipv6Off,
+    /// The name's service does not set `ipv6`, and another cluster has only IPv4.
+    Ipv6Partial,
 }
 
 impl UnservedReason {
@@ -79,6 +83,9 @@ impl UnservedReason {
             UnservedReason::Conflict => "the RRset conflicts with records written by another key",
             UnservedReason::Malformed => "a record is malformed",
             UnservedReason::Ipv6Off => "`ipv6` is set to \"off\"",
+            UnservedReason::Ipv6Partial => {
+                "another cluster has no IPv6 address for this name, and `ipv6` is not set"
+            }
         }
     }
 }
@@ -117,17 +124,17 @@ impl NameEntry {
         };
         unsteered.extend(cnames.iter().filter(is_identical).cloned());
         unsteered.retain(|write| steered.iter().all(|other| other.key.rtype != write.key.rtype));
-        let has_hidden_ipv6 = steered.iter().any(|write| write.key.rtype == rtype::AAAA)
-            && config.and_then(|config| config.services.get(config.find_service_index(name))?.ipv6)
-                == Some(Ipv6Mode::Off);
-        steered.retain(|write| !has_hidden_ipv6 || write.key.rtype != rtype::AAAA);
+        let hidden_ipv6 = config
+            .and_then(|config| config.services.get(config.find_service_index(name)))
+            .and_then(|service| find_reason_to_hide_ipv6(&steered, service));
+        steered.retain(|write| hidden_ipv6.is_none() || write.key.rtype != rtype::AAAA);
         let unsteered = unsteered.chunk_by(|a, b| a.key.rtype == b.key.rtype).map(merge_rrsets).collect();
-        NameEntry { writes, unsteered, steered, nodes: None, has_hidden_ipv6, child_count }
+        NameEntry { writes, unsteered, steered, nodes: None, hidden_ipv6, child_count }
     }
 
-    /// An AAAA RRset that `ipv6 = "off"` hides also counts.
+    /// A hidden AAAA RRset also counts.
     pub(crate) fn has_records(&self) -> bool {
-        !self.unsteered.is_empty() || !self.steered.is_empty() || self.has_hidden_ipv6
+        !self.unsteered.is_empty() || !self.steered.is_empty() || self.hidden_ipv6.is_some()
     }
 
     /// Returns whether the name exists for clients, possibly as an empty non-terminal (RFC 4592 §2.2.2).
@@ -164,9 +171,40 @@ impl NameEntry {
         let is_steered = self.steered.iter().any(|steered| steered.key == write.key);
         let is_served =
             is_steered || self.unsteered_rrset(rtype).is_some_and(contains_all) && !write.is_steered();
-        let cause = if write.is_steered() { UnservedReason::Ipv6Off } else { UnservedReason::Conflict };
+        let cause = match self.hidden_ipv6 {
+            Some(reason) if write.is_steered() => reason,
+            _ => UnservedReason::Conflict,
+        };
         UnservedReason::from_config(write, config).or((!is_served).then_some(cause))
     }
+}
+
+/// Clients prefer IPv6, so partial IPv6 would draw them away from a nearer cluster. By default it is served only if a
+/// cluster could not be reached otherwise.
+fn find_reason_to_hide_ipv6(steered: &[Arc<RrsetWrite>], service: &DynamicService) -> Option<UnservedReason> {
+    if steered.iter().all(|write| write.key.rtype != rtype::AAAA) {
+        return None;
+    }
+
+    match service.ipv6 {
+        Some(Ipv6Mode::Off) => Some(UnservedReason::Ipv6Off),
+        Some(Ipv6Mode::Far) => None,
+        None => {
+            let with_ipv4 = collect_clusters(steered, rtype::A, service);
+            let with_ipv6 = collect_clusters(steered, rtype::AAAA, service);
+            (with_ipv6 != with_ipv4 && with_ipv6.is_subset(&with_ipv4)).then_some(UnservedReason::Ipv6Partial)
+        }
+    }
+}
+
+/// Returns the clusters that wrote this type, and that `service` may choose.
+fn collect_clusters(
+    steered: &[Arc<RrsetWrite>],
+    rtype: u16,
+    service: &DynamicService,
+) -> BTreeSet<ClusterId> {
+    let writes = steered.iter().filter(|write| write.key.rtype == rtype);
+    writes.filter_map(|write| service.cluster_for_writer(write.key.writer.cluster()?)).collect()
 }
 
 /// Drops records that are malformed or outside `networks`. Returns `None` if none remain.

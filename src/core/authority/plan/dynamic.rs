@@ -145,8 +145,14 @@ impl DynamicZoneConfig {
         let inputs = |config: &DynamicZoneConfig| {
             let writers: Vec<_> = config.clusters.iter().map(|cluster| Arc::clone(&cluster.key)).collect();
             let services = config.services.iter().map(|service| {
-                let is_off = service.ipv6 == Some(Ipv6Mode::Off);
-                (service.pattern.clone(), is_off, service.has_own_check, service.has_probes_per_name)
+                let clusters: Vec<_> = service.clusters.iter().map(|(key, _)| Arc::clone(key)).collect();
+                (
+                    service.pattern.clone(),
+                    service.ipv6,
+                    clusters,
+                    service.has_own_check,
+                    service.has_probes_per_name,
+                )
             });
             (writers, services.collect::<Vec<_>>(), config.networks.clone(), config.load_balancers.clone())
         };
