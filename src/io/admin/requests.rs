@@ -3,7 +3,7 @@
 //! The audit log records the parameters as they were sent, so a field that is omitted when unset must stay
 //! that way.
 
-use serde::de::DeserializeOwned;
+use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -30,19 +30,17 @@ pub enum ChangeRequest {
     RemoveServer(RemoveServerRequest),
 }
 
-/// The body of `POST /reload`. Unknown keys and values of the wrong type are ignored.
+/// The body of `POST /reload`. Unknown keys are ignored.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReloadRequest {
     /// Whether the operator accepts emptied files and large removals. Takes precedence over `last_good`.
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_losses: bool,
     /// Whether to restore the last good configuration instead of reading the files on disk.
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_good: bool,
-    #[serde(deserialize_with = "or_default")]
     pub who: String,
-    #[serde(deserialize_with = "or_default")]
     pub why: String,
 }
 
@@ -204,15 +202,12 @@ pub struct StopDrillRequest {
     pub why: String,
 }
 
-/// The body of `POST /fleet/remove`. Unknown keys and values of the wrong type are ignored.
+/// The body of `POST /fleet/remove`. Unknown keys are ignored.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoveServerRequest {
-    #[serde(deserialize_with = "or_default")]
     pub server: String,
-    #[serde(deserialize_with = "or_default")]
     pub who: String,
-    #[serde(deserialize_with = "or_default")]
     pub why: String,
 }
 
@@ -267,15 +262,6 @@ pub fn to_query_string(request: &impl Serialize) -> String {
     query.finish()
 }
 
-/// Deserializes a field, and uses its default if the value has the wrong type.
-pub(super) fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: DeserializeOwned + Default,
-{
-    Ok(T::deserialize(Value::deserialize(deserializer)?).unwrap_or_default())
-}
-
 /// Parses a flag in a query string, in any letter case.
 pub(super) fn parse_flag(text: &str) -> Option<bool> {
     match &*text.to_ascii_lowercase() {
@@ -285,9 +271,9 @@ pub(super) fn parse_flag(text: &str) -> Option<bool> {
     }
 }
 
-/// An invalid value counts as false. The routes reject it first if that could remove too much.
 fn query_flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(parse_flag(&String::deserialize(deserializer)?) == Some(true))
+    let text = String::deserialize(deserializer)?;
+    parse_flag(&text).ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &"`true` or `false`"))
 }
 
 /// Deserializes a number in a query string. Any other value counts as missing.

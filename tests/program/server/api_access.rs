@@ -85,6 +85,24 @@ fn delete_that_is_not_understood_is_rejected_and_audited() {
 }
 
 #[test]
+fn known_key_of_the_wrong_type_is_rejected() {
+    let fixture = fixture_with_tokens();
+    let server = fixture.start_warm_server();
+    let send = |method, path, body| admin_request(&server, method, path, Some(OPERATOR_TOKEN), body).0;
+    for (method, path, body) in [
+        ("POST", "/reload", r#"{"last_good": "true"}"#),
+        ("POST", "/reload", r#"{"accept_losses": 1}"#),
+        ("POST", "/reload", r#"{"who": 7}"#),
+        ("POST", "/fleet/remove", r#"{"server": "ns2", "why": []}"#),
+        ("POST", "/withdrawal", r#"{"why": "a test", "who": false}"#),
+        ("GET", "/records?below=maybe", ""),
+    ] {
+        assert_eq!(send(method, path, body), 400, "{method} {path} {body}");
+    }
+    assert_eq!(send("POST", "/reload", r#"{"last_good": false, "ticket": 7}"#), 200);
+}
+
+#[test]
 fn delete_with_a_harmless_extra_ends_the_drain() {
     let fixture = fixture_with_tokens();
     let server = fixture.start_warm_server();

@@ -15,7 +15,7 @@ use crate::admin::authorization::{AdminPeer, bearer_token};
 use crate::admin::backend::SharedBackend;
 use crate::admin::error::{AdminError, AdminErrorKind};
 use crate::admin::problem::ApiError;
-use crate::admin::requests::{LoadReporter, PushedLoad, or_default};
+use crate::admin::requests::{LoadReporter, PushedLoad};
 use steerdns_core::authority::plan::access::AdminRole;
 
 /// The body of `PUT /load/CLUSTER/NODE`.
@@ -28,9 +28,7 @@ struct LoadBody {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct SrsHeartbeat {
-    #[serde(deserialize_with = "or_default")]
     device_id: String,
-    #[serde(deserialize_with = "or_default")]
     ip: String,
     /// A large document in a format that SRS defines.
     summaries: Value,
@@ -61,7 +59,7 @@ async fn put_load(
     let Path((cluster, node)) =
         node.map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))?;
     authorize_push(&backend, &peer, bearer_token(&headers))?;
-    let utilization = parse_body::<LoadBody>(&body).load;
+    let utilization = parse_body::<LoadBody>(&body).unwrap_or_default().load;
     let hint = "invalid load report: expected a body such as `{\"load\": 0.42}`, where `load` is the \
                 fraction of the node's capacity in use";
     submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
@@ -101,7 +99,8 @@ fn submit_srs_heartbeat(
         }
         error
     })?;
-    let SrsHeartbeat { device_id, ip, summaries } = parse_body(body);
+    let SrsHeartbeat { device_id, ip, summaries } =
+        parse_body(body).map_err(|error| AdminError::invalid(format!("invalid SRS heartbeat: {error}")))?;
     let utilization = srs_utilization(&summaries);
     let hint =
         "missing `summaries.data.system.cpu_percent`: set `summaries on` in the SRS heartbeat settings";
@@ -115,10 +114,10 @@ fn srs_utilization(summaries: &Value) -> Option<f64> {
     cpu_usage("self").into_iter().chain(cpu_usage("system")).reduce(f64::max)
 }
 
-/// A body that is not such a JSON object gives `T::default()`, which contains no load value.
-fn parse_body<T: DeserializeOwned + Default>(body: &str) -> T {
-    let object = serde_json::from_str::<Map<String, Value>>(body);
-    object.and_then(|object| serde_json::from_value(object.into())).unwrap_or_default()
+/// A body that is not a JSON object counts as an empty one, which contains no load value.
+fn parse_body<T: DeserializeOwned>(body: &str) -> serde_json::Result<T> {
+    let object = serde_json::from_str::<Map<String, Value>>(body).unwrap_or_default();
+    serde_json::from_value(object.into())
 }
 
 /// Requires the control socket, or a `token` with the push role. The Host header is not checked, because
