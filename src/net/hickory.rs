@@ -4,7 +4,7 @@
 //! This is an alternative to our own UDP engines, and a baseline for benchmarking them. For well-formed
 //! queries whose responses fit, the decoded responses equal those of the other engines. hickory-server
 //! decodes and re-encodes each response, without compressing against the question, and itself returns FORMERR
-//! for queries that it cannot parse.
+//! for queries that it cannot parse. On a wildcard address, it cannot choose the source address of a response.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::deferred::SlowPathJob;
 use crate::handler::{CachedClock, HandlerContext, QueryAction};
-use crate::udp_portable::BUFFER_LEN;
+use crate::udp::batch::LARGE_BUFFER_LEN;
 use steerdns_core::authority::answer::counters::{QueryCounters, QueryEvent};
 use steerdns_core::authority::answer::query_tap::ExchangeEndpoints;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
@@ -42,7 +42,7 @@ pub fn serve(
     counters: &Arc<QueryCounters>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let state = Mutex::new((worker, CachedClock::start(), [0; BUFFER_LEN]));
+    let state = Mutex::new((worker, CachedClock::start(), [0; LARGE_BUFFER_LEN]));
     let local = socket.local_addr()?;
     let adapter = HickoryAdapter { handler: handler.clone(), state, local, counters: Arc::clone(counters) };
     // hickory-server owns and closes its socket, so it gets a second descriptor.
@@ -63,7 +63,7 @@ pub fn serve(
 struct HickoryAdapter {
     handler: HandlerContext,
     /// Everything runs on one thread, so this lock is never contended. hickory's trait requires it.
-    state: Mutex<(Worker, CachedClock, [u8; BUFFER_LEN])>,
+    state: Mutex<(Worker, CachedClock, [u8; LARGE_BUFFER_LEN])>,
     local: SocketAddr,
     counters: Arc<QueryCounters>,
 }

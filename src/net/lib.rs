@@ -6,7 +6,6 @@
 //! SocketPool::bind(address, …) -> sockets, inherited or new (`listen`), each read by one worker thread
 //!   udp           recvmmsg, sendmmsg; one Snapshot and one clock reading per batch
 //!   xdp           AF_XDP in front of the sockets, with the batch loop of `udp`
-//!   udp_portable  one datagram at a time
 //!   hickory       UDP through hickory-server
 //!   stream        TCP (RFC 7766), with TLS and HTTP on top, on tokio; a connection stays on the thread that accepted it
 //!   http          request handlers: DNS over HTTPS, HTTPDNS, Content Steering
@@ -26,5 +25,4 @@ pub mod socket_pool;
 pub mod stream;
 pub mod tls_cert;
 pub mod udp;
-pub mod udp_portable;
 pub mod xdp;

@@ -23,7 +23,7 @@ use steerdns_core::topology::cluster::IpFamily;
 use steerdns_net::deferred;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::stream::{self, ConnectionCounters, ConnectionLimits, StreamProtocol};
-use steerdns_net::{hickory, listen, udp_portable};
+use steerdns_net::{hickory, listen};
 
 /// Upper limit for any wait; generous to allow for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -78,14 +78,11 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum UdpEngine {
     Mmsg,
-    Portable,
     Hickory,
 }
 
 impl UdpEngine {
-    const ALL: &[UdpEngine] = &[UdpEngine::Mmsg, UdpEngine::Portable, UdpEngine::Hickory];
-    /// The engines that steerdns implements itself.
-    const NATIVE: &[UdpEngine] = &[UdpEngine::Mmsg, UdpEngine::Portable];
+    const ALL: &[UdpEngine] = &[UdpEngine::Mmsg, UdpEngine::Hickory];
 }
 
 /// Builds a query whose first label selects the behavior of the stub handler.
@@ -180,7 +177,6 @@ impl StubServer {
                 UdpEngine::Mmsg => {
                     steerdns_net::udp::serve(&socket, &udp_context, Worker::default(), &udp, 1232)
                 }
-                UdpEngine::Portable => udp_portable::serve(&socket, &udp_context, Worker::default(), &udp),
                 UdpEngine::Hickory => hickory::serve(&socket, &udp_context, Worker::default(), &udp),
             }
             .unwrap();
@@ -197,7 +193,7 @@ impl StubServer {
     }
 
     fn start_tcp(limits: ConnectionLimits) -> StubServer {
-        StubServer::start(UdpEngine::Portable, "127.0.0.1:0", limits)
+        StubServer::start(UdpEngine::Mmsg, "127.0.0.1:0", limits)
     }
 
     fn totals(&self) -> QueryTotals {

@@ -29,7 +29,7 @@ use self::logs::{DnstapConfig, LogConfig};
 use self::proxy_protocol::parse_proxy_protocol;
 use self::rrl_cookies::{CookiesSection, RrlSection};
 use self::transfers::{RawTransferConfig, RawTsigKey, RawTsigSecret, parse_transfer, parse_tsig_key};
-use self::udp::{UdpConfig, parse_udp};
+use self::udp::{UdpConfig, check_wildcard_addresses, parse_udp};
 use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceFile, SourceSpan};
 use crate::document::{
     ConfigValue, ParseStatus, SpannedValue, TableReader, enforce_max_count, normalize_path, parse_document,
@@ -103,6 +103,8 @@ pub struct ServerConfig {
     pub fleet: Option<SpannedValue<FleetConfig>>,
     pub alert: RawAlertConfig,
     pub evict: Vec<RawEvictionHook>,
+    /// Errors that fail `check` and a reload, but not a start.
+    pub reload_errors: Vec<Diagnostic>,
 }
 
 impl ServerConfig {
@@ -189,6 +191,7 @@ impl ServerConfig {
             dnstap: _,
             alert: _,
             evict: _,
+            reload_errors: _,
         } = self;
 
         let changed = [
@@ -329,6 +332,7 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
     let (isolation, resolvers) = parse_health(table.take_section("health"));
     let udp = parse_udp(table.take_section("udp"));
     let proxy_allow = parse_proxy_protocol(table.take_section("proxy_protocol"), udp.engine);
+    let reload_errors = check_wildcard_addresses(udp.engine, &listen);
 
     let server = ServerConfig {
         zones,
@@ -362,6 +366,7 @@ fn parse_root_table(source: &Arc<SourceFile>, mut table: TableReader<'_>) -> Ser
         fleet,
         alert: alerts::parse_alerts(table.take_section("alert")),
         evict: eviction::parse_hooks(&mut table),
+        reload_errors,
         listen: listen.into_iter().map(|socket| socket.value).collect(),
     };
     table.finish();
@@ -588,7 +593,7 @@ mod tests {
         );
         assert_eq!(server.zones.value, PathBuf::from("/srv/zones"));
         assert_eq!(server.nsid.as_deref(), Some("sin"));
-        assert_eq!(server.udp, UdpConfig { threads: 4, engine: UdpEngine::Portable, xdp: None });
+        assert_eq!(server.udp, UdpConfig { threads: 4, engine: UdpEngine::Mmsg, xdp: None });
         assert_eq!(
             server.tcp,
             TcpConfig { idle_timeout: Duration::from_secs(30), max_per_client: 2, max_connections: 10 }

@@ -1,5 +1,6 @@
 //! Parses `[udp]` in steerdns.toml: UDP worker threads and the I/O engine.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::diagnostic::Diagnostic;
@@ -25,8 +26,6 @@ pub enum UdpEngine {
     Auto,
     /// Batched I/O with recvmmsg and sendmmsg.
     Mmsg,
-    /// One datagram per system call.
-    Portable,
     /// hickory-server.
     Hickory,
 }
@@ -37,7 +36,6 @@ impl UdpEngine {
         match self {
             UdpEngine::Auto | UdpEngine::Mmsg => "mmsg",
             UdpEngine::Hickory => "hickory",
-            UdpEngine::Portable => "portable",
         }
     }
 }
@@ -73,7 +71,7 @@ impl Eq for XdpConfig {}
 pub(crate) const ENGINES: [(&str, Option<UdpEngine>); 5] = [
     ("auto", Some(UdpEngine::Auto)),
     ("mmsg", Some(UdpEngine::Mmsg)),
-    ("portable", Some(UdpEngine::Portable)),
+    ("portable", Some(UdpEngine::Mmsg)),
     ("hickory", Some(UdpEngine::Hickory)),
     ("xdp", None),
 ];
@@ -105,6 +103,22 @@ pub(super) fn parse_udp(mut table: TableReader<'_>) -> UdpConfig {
     }
     let xdp = interface.filter(|_| engine.is_none()).map(|interface| XdpConfig { interface, options });
     UdpConfig { threads, engine: engine.unwrap_or(UdpEngine::Auto), xdp }
+}
+
+/// Returns an error for each wildcard address on which `engine` would respond from an address other than the queried one.
+pub(super) fn check_wildcard_addresses(
+    engine: UdpEngine,
+    listen: &[SpannedValue<SocketAddr>],
+) -> Vec<Diagnostic> {
+    let mut errors = Vec::new();
+    for address in listen {
+        if engine == UdpEngine::Hickory && address.value.ip().is_unspecified() {
+            let message = "the `hickory` UDP engine may respond from the wrong address if it listens on a wildcard address";
+            let hint = "list this machine's addresses, or remove `engine` from `[udp]`";
+            errors.push(Diagnostic::error(address.span.clone(), message).with_hint(hint));
+        }
+    }
+    errors
 }
 
 fn parse_interface_name(value: &ConfigValue<'_>) -> Option<SpannedValue<Arc<str>>> {

@@ -308,6 +308,7 @@ impl<'a> ConfigLoader<'a> {
         }
         let mut results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
         results.failures.extend(ambiguous_fallbacks);
+        results.failures.extend_from_slice(&server.reload_errors);
 
         let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");
         let timings = LoadTimings {
@@ -446,6 +447,7 @@ pub fn check_before_first_fetch(config_path: &Path) -> Option<(ServerConfig, Vec
     let message = "the Git repository has not been fetched yet, so its zones were not checked";
     let note = Diagnostic::note(git.span.clone(), message).with_hint(NO_COMMIT_HINT);
     diagnostics.push(Diagnostic { code: Some("not_fetched"), ..note });
+    diagnostics.extend_from_slice(&server.reload_errors);
     Some((server, diagnostics))
 }
 

@@ -33,7 +33,7 @@ use steerdns_io::clock::unix_now;
 use steerdns_net::handler::HandlerContext;
 use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionCounters, ConnectionLimits, StreamProtocol};
-use steerdns_net::{hickory, listen, stream, udp_portable};
+use steerdns_net::{hickory, listen, stream};
 
 /// Largest UPDATE, in bytes, that a server with TSIG keys accepts over UDP. `knsupdate` does not switch to
 /// TCP for large messages.
@@ -159,9 +159,6 @@ impl BoundListeners {
                             steerdns_net::udp::serve(&socket, &handler_context, worker, &counters, max_len)
                         }
                         UdpEngine::Hickory => hickory::serve(&socket, &handler_context, worker, &counters),
-                        UdpEngine::Portable => {
-                            udp_portable::serve(&socket, &handler_context, worker, &counters)
-                        }
                     });
                 }));
             }

@@ -266,6 +266,21 @@ fn placeholder_nameserver_addresses_get_a_warning_if_resolvers_may_query_the_ser
 }
 
 #[test]
+fn hickory_on_a_wildcard_address_fails_a_reload_but_not_a_start() {
+    for (engine, listen, errors) in [
+        ("hickory", "0.0.0.0:53", 1),
+        ("hickory", "[::]:53", 1),
+        ("hickory", "10.0.0.53:53", 0),
+        ("portable", "[::]:53", 0),
+    ] {
+        let mut files = init_files("http");
+        replace_text(&mut files, "steerdns.toml", "127.0.0.1:5300", listen);
+        files.append("steerdns.toml", &format!("[udp]\nengine = \"{engine}\"\n"));
+        assert_eq!(files.load().unwrap().expectations.failures.len(), errors, "{engine} on {listen}");
+    }
+}
+
+#[test]
 fn check_that_is_too_slow_without_voting_is_rejected_with_the_derived_settings() {
     let mut files = init_files("http");
     let settings = ["interval = \"500ms\"", "timeout = \"2.2s\""];

@@ -43,34 +43,29 @@ fn query_over_tcp(server: &ServerProcess, header: &[u8], query: &[u8]) -> TestRe
 }
 
 #[test]
-fn udp_header_sets_the_location_with_each_socket_engine() {
-    for engine in ["auto", "portable"] {
-        let fixture =
-            proxied_fixture(&format!("[udp]\nengine = \"{engine}\"\n[ecs]\ndistrust = [\"11.16.2.0/24\"]\n"));
-        let server = fixture.start_warm_server();
-        let socket = connect_udp(server.addresses[0]);
-        let query = |client: &str, query: &TestQuery| query_with_header(&socket, client, query);
-        assert_eq!(cluster_of(&query(GERMAN_CLIENT, &plain_play_query())), "fra", "{engine}");
-        assert_eq!(cluster_of(&query(SINGAPORE_CLIENT, &plain_play_query())), "sin", "{engine}");
+fn udp_header_sets_the_location() {
+    let fixture = proxied_fixture("[ecs]\ndistrust = [\"11.16.2.0/24\"]\n");
+    let server = fixture.start_warm_server();
+    let socket = connect_udp(server.addresses[0]);
+    let query = |client: &str, query: &TestQuery| query_with_header(&socket, client, query);
+    assert_eq!(cluster_of(&query(GERMAN_CLIENT, &plain_play_query())), "fra");
+    assert_eq!(cluster_of(&query(SINGAPORE_CLIENT, &plain_play_query())), "sin");
 
-        // A client subnet takes precedence, unless the resolver in the header is distrusted.
-        let direct = server.query(&play_query(SINGAPORE));
-        let trusted = query(GERMAN_CLIENT, &play_query(SINGAPORE));
-        assert_eq!((cluster_of(&trusted), trusted.scope_len), ("sin", direct.scope_len));
-        assert!(trusted.scope_len > Some(0));
-        let distrusted = query("11.16.2.9", &play_query(SINGAPORE));
-        assert_eq!((cluster_of(&distrusted), distrusted.scope_len), ("fra", Some(0)));
+    // A client subnet takes precedence, unless the resolver in the header is distrusted.
+    let direct = server.query(&play_query(SINGAPORE));
+    let trusted = query(GERMAN_CLIENT, &play_query(SINGAPORE));
+    assert_eq!((cluster_of(&trusted), trusted.scope_len), ("sin", direct.scope_len));
+    assert!(trusted.scope_len > Some(0));
+    let distrusted = query("11.16.2.9", &play_query(SINGAPORE));
+    assert_eq!((cluster_of(&distrusted), distrusted.scope_len), ("fra", Some(0)));
 
-        // Loopback may query `_why`, but neither through the load balancer nor as the load balancer.
-        let why = TestQuery::new("_why.play.live.example.com.", "TXT");
-        assert!(query("127.0.0.2", &why).answers().is_empty());
-        assert!(server.query(&why).answers().is_empty());
+    // Loopback may query `_why`, but neither through the load balancer nor as the load balancer.
+    let why = TestQuery::new("_why.play.live.example.com.", "TXT");
+    assert!(query("127.0.0.2", &why).answers().is_empty());
+    assert!(server.query(&why).answers().is_empty());
 
-        socket.send(&encode_v2_header(GERMAN_CLIENT)[..20]).unwrap();
-        wait_until("the invalid header is counted", || {
-            server.metric_sum("steerdns_dns_dropped_total") == 1.0
-        });
-    }
+    socket.send(&encode_v2_header(GERMAN_CLIENT)[..20]).unwrap();
+    wait_until("the invalid header is counted", || server.metric_sum("steerdns_dns_dropped_total") == 1.0);
 }
 
 #[test]
@@ -92,14 +87,11 @@ fn udp_header_is_accepted_only_from_listed_addresses_and_a_reload_changes_the_li
 /// `_why` is answered on the slow path. If everyone may query it, so may the clients of a load balancer.
 #[test]
 fn deferred_udp_response_is_for_the_client_but_goes_to_the_load_balancer() {
-    for engine in ["auto", "portable"] {
-        let tables = format!("[udp]\nengine = \"{engine}\"\n[explain]\nallow = [\"0.0.0.0/0\"]\n");
-        let fixture = proxied_fixture(&tables);
-        let server = fixture.start_warm_server();
-        let why = TestQuery::new("_why.play.live.example.com.", "TXT");
-        let lines = query_with_header(&connect_udp(server.addresses[0]), GERMAN_CLIENT, &why).answers();
-        assert!(lines.iter().any(|line| line.contains(GERMAN_CLIENT)), "{engine}: {lines:?}");
-    }
+    let fixture = proxied_fixture("[explain]\nallow = [\"0.0.0.0/0\"]\n");
+    let server = fixture.start_warm_server();
+    let why = TestQuery::new("_why.play.live.example.com.", "TXT");
+    let lines = query_with_header(&connect_udp(server.addresses[0]), GERMAN_CLIENT, &why).answers();
+    assert!(lines.iter().any(|line| line.contains(GERMAN_CLIENT)), "{lines:?}");
 }
 
 #[test]

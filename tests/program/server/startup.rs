@@ -188,7 +188,7 @@ fn an_invalid_configuration_reports_all_errors_and_prevents_startup() {
 }
 
 /// The values of `udp.engine` that select a specific implementation.
-const ENGINES: [&str; 3] = ["mmsg", "portable", "hickory"];
+const ENGINES: [&str; 2] = ["mmsg", "hickory"];
 
 /// Returns a fixture with this `udp.engine`, and `extra` appended to steerdns.toml.
 fn fixture_with_engine(engine: &str, extra: &str) -> ServerFixture {

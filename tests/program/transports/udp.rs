@@ -75,50 +75,38 @@ fn a_burst_larger_than_a_batch_is_fully_answered() {
 
 #[test]
 fn dropped_queries_do_not_affect_the_rest_of_a_batch() {
-    for &engine in UdpEngine::NATIVE {
-        let server = StubServer::start_udp(engine);
-        let clients = [connect(server.address), connect(server.address)];
-        // The queries may arrive in one batch or in several.
-        for round in 0..20 {
-            for (i, client) in clients.iter().enumerate() {
-                let id = |n| round * 100 + (i as u16) * 50 + n;
-                client.send(&build_query(id(0), "nothing")).unwrap();
-                client.send(&build_query(id(1), "a")).unwrap();
-                client.send(&build_query(id(2), "panic")).unwrap();
-                client.send(&[0; 11]).unwrap();
-                client.send(&[0; 5000]).unwrap();
-                client.send(&build_query(id(3), "large")).unwrap();
-                client.send(&build_query(id(4), "a")).unwrap();
-            }
-            for (i, client) in clients.iter().enumerate() {
-                let received: Vec<_> = (0..4)
-                    .map(|_| recv_response(client))
-                    .map(|response| {
-                        (
-                            message_id(&response) - round * 100 - (i as u16) * 50,
-                            response[3] & 15,
-                            response.len(),
-                        )
-                    })
-                    .collect();
-                let plain_len = build_query(0, "a").len() + 16;
-                assert_eq!(
-                    received,
-                    [
-                        (1, 0, plain_len),
-                        (2, 2, build_query(0, "panic").len()),
-                        (3, 0, 1232),
-                        (4, 0, plain_len)
-                    ],
-                    "{engine:?}"
-                );
-            }
+    let server = StubServer::start_udp(UdpEngine::Mmsg);
+    let clients = [connect(server.address), connect(server.address)];
+    // The queries may arrive in one batch or in several.
+    for round in 0..20 {
+        for (i, client) in clients.iter().enumerate() {
+            let id = |n| round * 100 + (i as u16) * 50 + n;
+            client.send(&build_query(id(0), "nothing")).unwrap();
+            client.send(&build_query(id(1), "a")).unwrap();
+            client.send(&build_query(id(2), "panic")).unwrap();
+            client.send(&[0; 11]).unwrap();
+            client.send(&[0; 5000]).unwrap();
+            client.send(&build_query(id(3), "large")).unwrap();
+            client.send(&build_query(id(4), "a")).unwrap();
         }
-        wait_until("all drops are counted", || {
-            server.totals().by_transport[0].event_counts()[QueryEvent::Dropped] == 20 * 2 * 3
-        });
-        assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Panicked], 40);
+        for (i, client) in clients.iter().enumerate() {
+            let received: Vec<_> = (0..4)
+                .map(|_| recv_response(client))
+                .map(|response| {
+                    (message_id(&response) - round * 100 - (i as u16) * 50, response[3] & 15, response.len())
+                })
+                .collect();
+            let plain_len = build_query(0, "a").len() + 16;
+            assert_eq!(
+                received,
+                [(1, 0, plain_len), (2, 2, build_query(0, "panic").len()), (3, 0, 1232), (4, 0, plain_len)]
+            );
+        }
     }
+    wait_until("all drops are counted", || {
+        server.totals().by_transport[0].event_counts()[QueryEvent::Dropped] == 20 * 2 * 3
+    });
+    assert_eq!(server.totals().by_transport[0].event_counts()[QueryEvent::Panicked], 40);
 }
 
 #[test]
@@ -161,26 +149,24 @@ fn the_slow_path_responds_from_the_same_socket() {
 
 #[test]
 fn a_full_slow_path_queue_drops_and_counts_queries() {
-    for &engine in UdpEngine::NATIVE {
-        let mut server = StubServer::start_udp(engine);
-        let client = connect(server.address);
-        for id in 0..5 {
-            client.send(&build_query(id, "later")).unwrap();
-        }
-        wait_until("all drops are counted", || {
-            server.totals().by_transport[0].event_counts()[QueryEvent::DeferredDropped]
-                == 5 - SLOW_PATH_CAPACITY as u64
-        });
-        assert_eq!(
-            server.totals().by_transport[0].event_counts()[QueryEvent::Deferred],
-            SLOW_PATH_CAPACITY as u64
-        );
-        assert_eq!(
-            message_id(&server.deferred_queries.datagrams.blocking_recv().unwrap().query.query),
-            0,
-            "{engine:?}: the oldest query stays queued"
-        );
+    let mut server = StubServer::start_udp(UdpEngine::Mmsg);
+    let client = connect(server.address);
+    for id in 0..5 {
+        client.send(&build_query(id, "later")).unwrap();
     }
+    wait_until("all drops are counted", || {
+        server.totals().by_transport[0].event_counts()[QueryEvent::DeferredDropped]
+            == 5 - SLOW_PATH_CAPACITY as u64
+    });
+    assert_eq!(
+        server.totals().by_transport[0].event_counts()[QueryEvent::Deferred],
+        SLOW_PATH_CAPACITY as u64
+    );
+    assert_eq!(
+        message_id(&server.deferred_queries.datagrams.blocking_recv().unwrap().query.query),
+        0,
+        "the oldest query stays queued"
+    );
 }
 
 #[test]
