@@ -349,6 +349,14 @@ struct RttRowParser<'a> {
 }
 
 impl RttRowParser<'_> {
+    /// Ignores letter case, unless a cluster has exactly this key.
+    fn find_cluster(&self, text: &str) -> Option<ClusterId> {
+        if let Some(id) = self.clusters.get(text) {
+            return Some(*id);
+        }
+        self.clusters.iter().find(|(key, _)| key.eq_ignore_ascii_case(text)).map(|(_, id)| *id)
+    }
+
     fn skip_line(
         &mut self,
         line: &CsvLine<'_>,
@@ -400,7 +408,7 @@ impl RttRowParser<'_> {
             self.diagnostics.warn(&from.span, || (unknown_subdivision_message(subdivision), None));
         }
 
-        let Some(to) = self.clusters.get(&*cluster.text).copied() else {
+        let Some(to) = self.find_cluster(&cluster.text) else {
             if self.unknown_clusters == UnknownClusters::Retired {
                 self.retired_keys.insert(cluster.text.to_string());
                 return None;
@@ -416,7 +424,7 @@ impl RttRowParser<'_> {
             return None;
         };
 
-        let Some(ms) = parse_milliseconds(&ms.text, self.header.separator) else {
+        let Some(ms) = parse_milliseconds(&ms.text) else {
             self.skip_line(line, Some(ms), || {
                 (
                     format!(
@@ -459,7 +467,7 @@ impl RttRowParser<'_> {
         };
         let delay_field = self.header.delay_index.and_then(|index| fields.get(index));
         let Some(delay) = delay_field.filter(|field| !field.text.is_empty()) else { return Some(row) };
-        let troubled_row = separate_delay(row, &delay.text, self.header.separator);
+        let troubled_row = separate_delay(row, &delay.text);
         if troubled_row.is_none() {
             self.skip_line(line, Some(delay), || {
                 let message = format!(
@@ -474,11 +482,11 @@ impl RttRowParser<'_> {
 }
 
 /// Moves the part of `row.ms` that `delay` states to `row.trouble`. Returns `None` if `delay` is invalid.
-fn separate_delay(row: RttRow, delay: &str, separator: u8) -> Option<RttRow> {
+fn separate_delay(row: RttRow, delay: &str) -> Option<RttRow> {
     let trouble = if delay.eq_ignore_ascii_case(TIMEOUT_KEYWORD) {
         PathTrouble::Blocked
     } else {
-        match parse_milliseconds(delay, separator).filter(|ms| *ms <= row.ms)? as u32 {
+        match parse_milliseconds(delay).filter(|ms| *ms <= row.ms)? as u32 {
             0 => return Some(row),
             added_ms => PathTrouble::Slow { added_ms },
         }
@@ -523,12 +531,12 @@ fn parse_origin(text: &str) -> Option<RttSource> {
     }
 }
 
-/// Parses a number of milliseconds, with or without `ms`. A comma that is not the field separator is a
+/// Parses a number of milliseconds, with or without `ms`. A comma within a field is a
 /// decimal comma: `12,5`. Before three digits it could be a thousands separator, so `1,234` is rejected.
-pub(super) fn parse_milliseconds(text: &str, separator: u8) -> Option<f64> {
+pub(super) fn parse_milliseconds(text: &str) -> Option<f64> {
     let number = text.trim_suffix("ms").trim_end();
     let normalized = match number.split_once(',') {
-        Some((integer, fraction)) if separator != b',' && fraction.len() != 3 && is_digits(fraction) => {
+        Some((integer, fraction)) if fraction.len() != 3 && is_digits(fraction) => {
             format!("{integer}.{fraction}")
         }
         _ => number.to_owned(),
@@ -664,6 +672,7 @@ mod tests {
             "\"from\",\"cluster\",\"ms\"\n\"SG\",\"sin\",\"1.5\"\n\"3.1;101\",\"sin\",\"8\"\n",
             "from,cluster,ms,remarks\nSG,sin,1.5,checked\n3.1;101,sin,8,\n",
             "Times of May,,\ncluster,from,ms\nsin,SG,1.5\nsin,3.1;101,8\n",
+            "from,cluster,ms\nSG,SIN,\"1,5\"\n3.1;101,Sin,8\n",
             "from;cluster;ms\nSG;sin;1,5\n\"3.1;101\";sin;8\n;;\n",
             "from\tcluster\tms\nSG\tsin\t1,5\n3.1;101\tsin\t8\nSG\tsin\t1,5\n",
         ] {
