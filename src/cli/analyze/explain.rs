@@ -21,7 +21,8 @@ use steerdns_io::load::{ConfigLoader, LoadedConfig};
 /// Show which answer a client gets, and why.
 ///
 /// Prints the address used to locate the client, the client's location, the matching rule, the cluster
-/// ranking with costs, the health status of each node, and the answer with its TTL and ECS scope.
+/// ranking with costs, the health status of each node down to the chosen cluster, and the answer with its
+/// TTL and ECS scope.
 ///
 /// Queries the running server. If no server is running, computes the answer from the configuration and
 /// assumes that all nodes are up. With --down, simulates the response, starting from the running server's
@@ -47,6 +48,9 @@ pub(crate) struct ExplainArgs {
     /// selected with --down
     #[arg(long)]
     offline: bool,
+    /// List all clusters with their nodes, as JSON output always does
+    #[arg(long)]
+    all: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     format: OutputFormat,
@@ -71,7 +75,7 @@ impl ExplainArgs {
         let client = self.client.iter().map(|client| ("client", &**client));
         let request = match ExplainRequest::from_query_string(&encode_query(params.into_iter().chain(client)))
         {
-            Ok(request) => request,
+            Ok(request) => ExplainRequest { all: self.all, ..request },
             Err(message) => return report_failure(message),
         };
         self.build_explanation(&request).map_or_else(report_failure, print_stdout)

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
+use super::requests::parse_flag;
 use crate::clock::unix_now;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
@@ -23,6 +24,8 @@ pub struct ExplainRequest {
     pub resolver: IpAddr,
     /// Whether to format the result as JSON instead of text.
     pub json: bool,
+    /// Whether the text lists all clusters with their nodes, as JSON always does.
+    pub all: bool,
 }
 
 impl ExplainRequest {
@@ -44,12 +47,16 @@ impl ExplainRequest {
         let client = param("client").map(|client| parse_client_subnet(&client)).transpose()?;
         let resolver = param("resolver").unwrap_or_else(|| "127.0.0.1".into());
         let resolver = resolver.parse().map_err(|_| format!("invalid resolver address `{resolver}`"))?;
+        let all = param("all").unwrap_or_default();
+        let all = parse_flag(&all)
+            .ok_or_else(|| format!("invalid `all`: expected `true` or `false`, found `{all}`"))?;
         Ok(ExplainRequest {
             name,
             family,
             client,
             resolver,
             json: param("format").as_deref() != Some("text"),
+            all,
         })
     }
 
@@ -60,6 +67,9 @@ impl ExplainRequest {
         query.append_pair("format", if self.json { "json" } else { "text" });
         if let Some((address, prefix_len)) = self.client {
             query.append_pair("client", &format!("{address}/{prefix_len}"));
+        }
+        if self.all {
+            query.append_pair("all", "true");
         }
         query.finish()
     }
@@ -90,8 +100,10 @@ impl ExplainRequest {
     pub fn format_explanation(&self, explanation: &AnswerExplanation) -> String {
         if self.json {
             serde_json::to_string_pretty(explanation).unwrap_or_default() + "\n"
-        } else {
+        } else if self.all {
             format!("{explanation}\n")
+        } else {
+            explanation.to_brief_text() + "\n"
         }
     }
 }

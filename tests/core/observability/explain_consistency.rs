@@ -87,7 +87,8 @@ fn capture_views(sim: &mut SimServer) -> InterfaceViews {
     let question = TestQuery::new(SERVICE, "A").with_subnet(CLIENT);
     let dns_answer = question.resolve(&sim.snapshot, &mut Worker::default(), sim.now);
 
-    let query = "name=play.live.example.com&type=A&client=20.2.1.0/24&resolver=192.0.2.53&format=text";
+    let query =
+        "name=play.live.example.com&type=A&client=20.2.1.0/24&resolver=192.0.2.53&format=text&all=true";
     let request = ExplainRequest::from_query_string(query).unwrap();
     let locate = |address| Ok(sim.geography.lookup_vicinity(address, &sim.geography.build_location_table()));
     let explanation = request.explain(&sim.snapshot, locate, &[], sim.now).unwrap();

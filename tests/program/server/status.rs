@@ -88,8 +88,12 @@ fn offline_explain_matches_the_running_server_and_its_responses() {
     assert_eq!(online["ttl_s"], answer.message.answers[0].ttl);
     assert_eq!(sorted_addresses(&online["answer"]), resolve_play(&server, SINGAPORE));
     let text = stdout_text(&server.run_cli(&EXPLAIN[..4]));
-    for expected in ["own.csv", "SG", "sin-1", "192.0.2.11", "fra-1"] {
+    for expected in ["own.csv", "SG", "sin-1", "192.0.2.11", " fra "] {
         assert!(text.contains(expected), "{expected} is not in {text}");
+    }
+    assert!(!text.contains("fra-1"), "the nodes end with the chosen cluster: {text}");
+    for flags in [&["--all"][..], &["--all", "--offline"]] {
+        assert!(server.cli_stdout(&[&EXPLAIN[..4], flags].concat()).contains("fra-1"), "{flags:?}");
     }
 }
 

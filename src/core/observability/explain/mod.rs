@@ -37,6 +37,9 @@ use crate::topology::geo::location::{GeoLocation, GeoPoint, Precision};
 use crate::topology::geo::sources::{SourceLookup, SourceRole};
 use crate::topology::geo::subnet_locations::{SubnetLocations, SubnetSegment};
 
+/// How many clusters after those in the answer a brief explanation lists, to show where a failover would lead.
+const NEXT_CLUSTERS_LISTED: usize = 2;
+
 /// Everything that led to an answer.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct AnswerExplanation {
@@ -463,8 +466,26 @@ impl AnswerExplanation {
     }
 }
 
+/// Lists all clusters with their nodes.
 impl fmt::Display for AnswerExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_text(f, self.list.len())
+    }
+}
+
+impl AnswerExplanation {
+    /// Lists nodes only down to the last cluster in the answer. Of the later clusters, it has only the next ones, and those
+    /// that a bad path has demoted.
+    pub fn to_brief_text(&self) -> String {
+        let last_used = self.list.iter().rposition(|entry| self.is_in_answer(entry));
+        let mut text = String::new();
+        // Writing to a `String` cannot fail.
+        let _ = self.write_text(&mut text, last_used.map_or(self.list.len(), |rank| rank + 1));
+        text
+    }
+
+    /// Lists the first `detailed_len` clusters with their nodes.
+    fn write_text(&self, f: &mut impl fmt::Write, detailed_len: usize) -> fmt::Result {
         writeln!(f, "{} {}, policy `{}`", self.service, self.family, self.policy)?;
         writeln!(f, "client   {}", self.client)?;
         if !self.follows.is_empty() {
@@ -483,6 +504,11 @@ impl fmt::Display for AnswerExplanation {
         }
 
         for (rank, entry) in self.list.iter().enumerate() {
+            let is_demoted = entry.penalty_ms > 0.0 || entry.path_trouble.is_some();
+            if rank >= detailed_len + NEXT_CLUSTERS_LISTED && !is_demoted {
+                continue;
+            }
+
             let mark = if self.is_in_answer(entry) { "*" } else { " " };
             let mut line = format!(
                 "{:>7} {mark} {:<10} {:>9}  {}",
@@ -515,6 +541,10 @@ impl fmt::Display for AnswerExplanation {
             if let Some(path) = &entry.path {
                 writeln!(f, "            {path}")?;
             }
+            if rank >= detailed_len {
+                continue;
+            }
+
             for node in &entry.nodes {
                 let mut line =
                     format!("            {:<12} {:<24} {}", node.node, node.address, node.format_status());
@@ -544,6 +574,9 @@ impl fmt::Display for AnswerExplanation {
                 }
                 writeln!(f, "{line}")?;
             }
+        }
+        if detailed_len < self.list.len() {
+            writeln!(f, "            (`--all` lists all {} clusters with their nodes)", self.list.len())?;
         }
 
         writeln!(f, "slot     {}", self.format_slot())?;
