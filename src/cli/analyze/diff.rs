@@ -30,6 +30,7 @@ use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
 use steerdns_core::authority::impact::route_succession::find_dropped_services;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::effective_settings::EffectiveSettings;
+use steerdns_core::authority::publisher::simulate_balance::describe_load_reporting;
 use steerdns_core::base::markdown::escape_sentence;
 use steerdns_core::base::text::join_truncated;
 use steerdns_core::dns::wire::name::Name;
@@ -142,8 +143,13 @@ impl DiffArgs {
 
         let weights = if self.live { AnswerWeights::fetch(&server)? } else { AnswerWeights::AddressSpace };
         let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster());
-        if !change.is_empty() || old.effective_settings != new.effective_settings {
-            change.broken.extend(self.find_regressions(&old, &new));
+        let is_steered_alike =
+            change.moves.is_empty() && change.gone.is_empty() && new.has_same_steering(&old);
+        if !is_steered_alike || !change.is_empty() {
+            change.broken.extend(new.find_regressions(&old));
+        }
+        if !is_steered_alike {
+            change.broken.extend(self.find_lost_redundancy(&old, &new));
         }
         let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights));
 
@@ -235,26 +241,8 @@ impl DiffArgs {
         })
     }
 
-    /// Describes each guarantee that `new` violates, and that `old` met or violated for fewer clients:
-    /// expected answers, N-1 redundancy, and failure detection within one TTL.
-    fn find_regressions(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
-        let mut regressions: Vec<String> = Vec::new();
-        let already_slow = slow_detection_services(&old.plan);
-        regressions.extend(
-            slow_detection_services(&new.plan)
-                .into_iter()
-                .filter(|(name, _)| !already_slow.contains_key(name))
-                .map(|(_, message)| message),
-        );
-
-        let is_new = |message: &&String| !old.failed_expectations.contains(message);
-        regressions.extend(
-            new.failed_expectations
-                .iter()
-                .filter(is_new)
-                .map(|message| format!("failed expectation: {message}")),
-        );
-
+    /// Simulates every single failure in both versions, which takes most of the command's time.
+    fn find_lost_redundancy(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
         let before = ImpactBaseline::new(
             &old.simulation.snapshot,
             &old.locations,
@@ -264,11 +252,7 @@ impl DiffArgs {
         let after = before.build_comparable(&new.simulation.snapshot, &new.locations);
         let old_simulator = old.simulation.failure_simulator(&before);
         let new_simulator = new.simulation.failure_simulator(&after);
-        regressions.extend(find_worse_failures(
-            (&old.plan.inventory, &old_simulator),
-            (&new.plan.inventory, &new_simulator),
-        ));
-        regressions
+        find_worse_failures((&old.plan.inventory, &old_simulator), (&new.plan.inventory, &new_simulator))
     }
 
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
@@ -305,6 +289,34 @@ impl ConfigVersion {
             self.plan = stored.apply_to(&self.plan);
             self.simulation = SimulationBaseline::new(&self.plan, &[]);
         }
+    }
+
+    /// Returns whether both versions have the same inputs for a simulated failure. Static records are not among those.
+    fn has_same_steering(&self, old: &ConfigVersion) -> bool {
+        self.effective_settings == old.effective_settings
+            && self.geo_fingerprint == old.geo_fingerprint
+            && describe_load_reporting(&self.plan) == describe_load_reporting(&old.plan)
+    }
+
+    /// Describes the expectations that now fail, and the services that no longer detect a failure within one TTL.
+    fn find_regressions(&self, old: &ConfigVersion) -> Vec<String> {
+        let mut regressions: Vec<String> = Vec::new();
+        let already_slow = slow_detection_services(&old.plan);
+        regressions.extend(
+            slow_detection_services(&self.plan)
+                .into_iter()
+                .filter(|(name, _)| !already_slow.contains_key(name))
+                .map(|(_, message)| message),
+        );
+
+        let is_new = |message: &&String| !old.failed_expectations.contains(message);
+        regressions.extend(
+            self.failed_expectations
+                .iter()
+                .filter(is_new)
+                .map(|message| format!("failed expectation: {message}")),
+        );
+        regressions
     }
 
     /// Returns a message for each name that has lost expectations since `old`.
