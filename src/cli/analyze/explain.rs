@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::live_server::LiveServer;
-use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline};
+use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline, skip_expectations};
 use super::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::output::{OutputFormat, format_full_diagnostics};
@@ -106,7 +106,9 @@ impl ExplainArgs {
             }
         }
 
-        let loaded = ConfigLoader::new(self.server.config_path()?).load();
+        let loaded =
+            ConfigLoader { adjust: &skip_expectations, ..ConfigLoader::new(self.server.config_path()?) }
+                .load();
         let LoadedConfig { server, plan, geo_data: geography, locations, .. } =
             loaded.map_err(format_full_diagnostics)?;
         let live = (!self.down.is_empty() && !self.offline).then(|| LiveServer::fetch(&self.server));

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use steerdns_config::validate::ValidatedConfig;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::report::{ImpactReport, ImpactScore};
 use steerdns_core::authority::plan::Plan;
@@ -29,6 +30,12 @@ const MAX_REBALANCED_FAILURES: usize = 64;
 
 /// The default utilization of the clusters before a failure, where 1 is full capacity.
 pub(crate) const DEFAULT_PEAK_UTILIZATION: f64 = 0.7;
+
+/// A [`ConfigLoader::adjust`](steerdns_io::load::ConfigLoader::adjust) for commands that do not report expectations, each of
+/// which is a simulation.
+pub(crate) fn skip_expectations(validated: &mut ValidatedConfig) {
+    validated.expectations.clear();
+}
 
 /// The simulated state of a configuration before any failure.
 pub(crate) struct SimulationBaseline {
@@ -69,6 +76,11 @@ impl SimulationBaseline {
         locations: &LocationTable,
     ) -> (Snapshot, Instant) {
         let SimulationBaseline { publisher, snapshot: before, now, .. } = self;
+        // Without a failure, no load is assumed, so there is nothing to balance.
+        if kill.is_empty() {
+            return (publisher.simulate_failure(|_| false, *now), *now);
+        }
+
         let is_down = |target: &ProbeTarget| {
             kill.iter().any(|kill| kill.matches_target(&before.plan.inventory, target))
         };

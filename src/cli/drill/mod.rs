@@ -23,7 +23,7 @@ use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_
 use crate::cli::analyze::live_notes::LiveNotes;
 use crate::cli::analyze::live_server::LiveServer;
 use crate::cli::analyze::simulation::{
-    FailureSimulator, SimulatedFailure, SimulationBaseline, cluster_of_node,
+    FailureSimulator, SimulatedFailure, SimulationBaseline, cluster_of_node, skip_expectations,
 };
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
@@ -134,7 +134,12 @@ impl DrillArgs {
     fn simulate(&self) -> Result<DrillRunOutcome, DrillError> {
         let config = self.server.config_path()?;
         let clone = find_clone(config);
-        let loaded = ConfigLoader { working_copy: clone.as_deref(), ..ConfigLoader::new(config) }.load();
+        let loaded = ConfigLoader {
+            working_copy: clone.as_deref(),
+            adjust: &skip_expectations,
+            ..ConfigLoader::new(config)
+        }
+        .load();
         let loaded =
             loaded.map_err(|diagnostics| DrillError::Failed(format_full_diagnostics(diagnostics)))?;
 
