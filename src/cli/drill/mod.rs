@@ -299,7 +299,7 @@ fn simulate_extremes(
         failures.iter().max_by(|a, b| moved_share(a, demand).total_cmp(&moved_share(b, demand)))?;
     let most_moved = most_moved.target.clone();
 
-    let mut candidates = simulator.most_severe(failures.to_vec());
+    let mut candidates = simulator.most_severe(select_contenders(failures));
     if !candidates.contains(&most_moved) {
         candidates.push(most_moved.clone());
     }
@@ -318,6 +318,17 @@ fn simulate_extremes(
         }
     }
     Some((worst.clone(), extremes))
+}
+
+/// Returns the failures that can be the worst after load balancing, which changes a failure's rank only by relieving its
+/// overload. Those are all that cause one, and the worst of the others.
+fn select_contenders(failures: &[SimulatedFailure]) -> Vec<SimulatedFailure> {
+    let without_overload = failures.iter().filter(|failure| failure.sums.overload <= 0.0);
+    let worst =
+        without_overload.rev().max_by(|a, b| a.sums.cmp_severity(&b.sums)).map(|failure| &failure.target);
+    let contenders =
+        failures.iter().filter(|failure| failure.sums.overload > 0.0 || Some(&failure.target) == worst);
+    contenders.cloned().collect()
 }
 
 /// Returns a failure beyond the most severe ones whose overload remains after load balancing. A small overload can remain where
