@@ -84,7 +84,15 @@ fn append_line(markdown: &mut String, args: std::fmt::Arguments<'_>) {
 /// Appends a section for each table nested under `table`, in key order. `path` is the dotted path of `table`.
 fn collect_table_sections(table: &'static TableSchema, path: &str, sections: &mut Vec<ReferenceSection>) {
     for key in table.keys {
-        collect_value_sections(&key.value_type, &join_key_path(path, key.name), false, sections);
+        let mut key_path = join_key_path(path, key.name);
+        // A key can have another table for some kinds, which then needs its own heading and anchor.
+        let heading = format!("[{key_path}]");
+        if let Some(kind) = key.kinds.first()
+            && sections.iter().any(|section| section.heading == heading)
+        {
+            key_path = join_key_path(&format!("{path}-{kind}"), key.name);
+        }
+        collect_value_sections(&key.value_type, &key_path, false, sections);
     }
 }
 
@@ -194,6 +202,17 @@ fn heading_anchor(heading: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_table_has_its_own_heading() {
+        for file in &FILES {
+            let part = render_file_reference(file);
+            let mut seen = std::collections::HashSet::new();
+            for heading in part.lines().filter(|line| line.starts_with("### ")) {
+                assert!(seen.insert(heading), "{heading} is repeated in {}", file.name);
+            }
+        }
+    }
 
     #[test]
     fn file_reference_lists_all_keys_and_has_no_dangling_links() {
