@@ -24,7 +24,7 @@ pub(super) struct Site {
     ramp_secs: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Layout {
     pub(super) sites: Vec<Site>,
     pub(super) has_ipv6: bool,
@@ -44,6 +44,12 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// Equal sites of four nodes, with the default `ramp` and no other feature.
+    pub(super) fn uniform() -> Layout {
+        let sites = SITES.map(|_| Site { nodes: 4, capacity: 100.0, min_nodes: 1, ramp_secs: 30 });
+        Layout { sites: sites.into(), ..Layout::default() }
+    }
+
     pub(super) fn random(rng: &mut SeededRng) -> Layout {
         let mut sites = Vec::new();
         for _ in SITES {

@@ -5,6 +5,7 @@
 
 mod invariants;
 mod layout;
+mod limits;
 mod platform;
 
 use std::collections::BTreeMap;
