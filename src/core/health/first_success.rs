@@ -4,11 +4,12 @@
 //! is not served, and its failed probes are not failures. Nameservers do not vote on it either, so any vote
 //! shows the rest of the fleet that it has been up.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
 use super::target::TargetKey;
+use crate::topology::cluster::IpFamily;
 
 /// Whether a target has passed its health check since it was added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,21 @@ impl<'k> UpHistory<'k> {
     /// if the address is new.
     pub(super) fn has_been_up(&self, key: &TargetKey) -> Option<bool> {
         self.by_key.get(key).or_else(|| self.by_address.get(&key.address)).copied()
+    }
+}
+
+/// The clusters that have had clients, each with the address family.
+#[derive(Debug)]
+pub(super) struct EstablishedClusters<'k>(HashSet<(&'k str, IpFamily)>);
+
+impl<'k> EstablishedClusters<'k> {
+    /// `targets` are those that show their cluster to have had clients.
+    pub(super) fn new(targets: impl Iterator<Item = &'k TargetKey>) -> EstablishedClusters<'k> {
+        EstablishedClusters(targets.map(|key| (&*key.cluster, IpFamily::from_address(key.address))).collect())
+    }
+
+    pub(super) fn has_cluster_of(&self, key: &TargetKey) -> bool {
+        self.0.contains(&(&*key.cluster, IpFamily::from_address(key.address)))
     }
 }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use self::coverage::ResultCoverage;
 use super::certificate::CertificateExpiry;
-use super::check::{CheckKind, CompositeCheck, HealthCheck};
+use super::check::{CheckKind, CompositeCheck, HealthCheck, leaf_checks};
 use super::composite::combine_verdicts;
 use super::first_success::FirstSuccess;
 use super::probe_details::{ProbeDetail, SelfReport};
@@ -66,6 +66,8 @@ struct HealthTableEntry {
     handoff: Option<Handoff>,
     /// Whether the target has ever been up.
     first_success: FirstSuccess,
+    /// Whether the target was added to a cluster that already had clients, as in a renumbering.
+    joined_established_cluster: bool,
     /// Whether the target passes its probes, but a hold-down or a partial failure keeps it out of rotation.
     is_held_out: bool,
     /// When that last ended.
@@ -248,6 +250,20 @@ impl HealthTable {
                 < usize::from(composite.min_up)
         };
         MemberSet::ALL.iter().filter(has_too_few_layers).collect()
+    }
+
+    /// Returns the addresses that were added when their cluster already had clients.
+    pub(crate) fn late_members(
+        &self,
+        checks: &[Arc<HealthCheck>],
+        cluster: ClusterId,
+        check: CheckId,
+        family: IpFamily,
+    ) -> MemberSet {
+        let layers = leaf_checks(checks, check).into_iter();
+        let ids = layers.filter_map(|layer| self.pools.get(&(cluster, layer, family))).flatten();
+        let late = ids.map(|id| self.entry(*id)).filter(|entry| entry.joined_established_cluster);
+        late.map(|entry| usize::from(entry.target.member)).collect()
     }
 
     pub(crate) fn assume_has_been_up(&mut self, id: TargetId) {

@@ -154,3 +154,28 @@ fn new_site_pages_only_after_it_has_been_up() {
     server.fail(&["iad"]);
     assert_eq!(server.collect_notifications().0.len(), 1);
 }
+
+#[test]
+fn site_that_is_renumbered_to_dead_addresses_pages() {
+    let renumber = |address: &str| {
+        let mut files = files_with(PLAY);
+        files.insert("zones/clusters.toml", &CLUSTERS.replace("192.0.2.11", address));
+        files
+    };
+    for needs_restart in [false, true] {
+        let mut server = PagedServer::start(&files_with(PLAY));
+        if needs_restart {
+            let stored = server.sim.publisher().health_table().to_stored(server.sim.now);
+            server.sim = SimServer::start(&renumber("192.0.2.13")).unwrap().restart_with_verdicts(&stored);
+            mark_up(&mut server.sim, "fra");
+        } else {
+            server.sim.reload(&renumber("192.0.2.12")).unwrap();
+            server.sim.reload(&renumber("192.0.2.13")).unwrap();
+        }
+        server.fail(&["sin"]);
+
+        let (pages, _) = server.collect_notifications();
+        let kinds: Vec<AlertKind> = pages.iter().map(|page| page.kind).collect();
+        assert_eq!(kinds, [AlertKind::ClusterDown], "restart: {needs_restart}");
+    }
+}

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::{AdoptedVerdict, HealthTable, HealthTableEntry};
-use crate::health::first_success::{FirstSuccess, UpHistory};
+use crate::health::first_success::{EstablishedClusters, FirstSuccess, UpHistory};
 use crate::health::state_machine::VerdictTracker;
 use crate::health::target_status::{StoredVerdict, TargetVerdict};
 use crate::health::verdict::{DatedVerdict, Verdict};
@@ -34,11 +34,14 @@ impl HealthTable {
         }
 
         let history = UpHistory::new(stored.iter().map(|old| (&old.key, old.has_been_up)));
+        let established =
+            EstablishedClusters::new(stored.iter().filter(|old| old.has_been_up).map(|old| &old.key));
         for entry in &mut self.entries {
             let spec = &entry.target.spec;
             let is_assumed_up = stored.is_empty() && !entry.target.is_discovered;
-            entry.first_success =
-                FirstSuccess::from_history(history.has_been_up(&spec.key).unwrap_or(is_assumed_up));
+            let has_been_up = history.has_been_up(&spec.key);
+            entry.first_success = FirstSuccess::from_history(has_been_up.unwrap_or(is_assumed_up));
+            entry.joined_established_cluster = has_been_up.is_none() && established.has_cluster_of(&spec.key);
             entry.was_starting = entry.is_starting();
 
             if let Some(candidates) = by_probe_addr.get(&(spec.probe_addr, spec.check.kind.as_str())) {

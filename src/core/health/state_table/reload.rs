@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::coverage::ResultCoverage;
 use super::{HealthTable, HealthTableEntry};
-use crate::health::first_success::{FirstSuccess, UpHistory};
+use crate::health::first_success::{EstablishedClusters, FirstSuccess, UpHistory};
 use crate::health::probe_details::SelfReport;
 use crate::health::record::HealthRecord;
 use crate::health::target::{ProbeTarget, TargetId};
@@ -35,6 +35,12 @@ impl HealthTable {
         let old_keys =
             self.entries.iter().map(|entry| (&entry.target.spec.key, entry.first_success.has_been_up()));
         let history = UpHistory::new(old_keys);
+        let established = self
+            .entries
+            .iter()
+            .filter(|entry| entry.first_success.has_been_up() || entry.joined_established_cluster);
+        let established = EstablishedClusters::new(established.map(|entry| &entry.target.spec.key));
+
         let old_ids: Vec<Option<TargetId>> =
             targets.iter().map(|target| self.matching_targets(&target.spec).next()).collect();
         let continued: HashSet<TargetId> = old_ids.iter().flatten().copied().collect();
@@ -68,6 +74,7 @@ impl HealthTable {
 
             let has_been_up = history.has_been_up(&target.spec.key).unwrap_or(false);
             let mut entry = HealthTableEntry::unknown(target, FirstSuccess::from_history(has_been_up), now);
+            entry.joined_established_cluster = established.has_cluster_of(&entry.target.spec.key);
             if let Some((relation, old)) = predecessor {
                 entry.inherit_status(old, relation, now);
             } else if let Some(stalled) = stopped_streams.get(&*entry.target.spec.key.check)
@@ -134,6 +141,7 @@ impl HealthTableEntry {
             coverage: ResultCoverage::default(),
             handoff: None,
             first_success,
+            joined_established_cluster: false,
             is_held_out: false,
             released_at: None,
             is_replacement: false,

@@ -48,8 +48,8 @@ pub(crate) struct PoolEvaluation<'s> {
     pub(super) is_critical: bool,
     /// The members from an inventory that have never been up.
     starting: MemberSet,
-    /// All members that have never been up.
-    never_up: MemberSet,
+    /// The members of a new cluster that have never been up.
+    unbooted: MemberSet,
     /// For each node, how many slots it may serve.
     slots: &'s [u8],
     plan: &'s Plan,
@@ -171,7 +171,7 @@ impl<'s> PoolEvaluation<'s> {
                 is_used: pool_use >= Some(PoolUse::NoncriticalService),
                 is_critical: pool_use == Some(PoolUse::Service),
                 starting: live.starting,
-                never_up: live.never_up,
+                unbooted: live.unbooted,
                 slots: &live.slots,
                 plan,
                 pools,
@@ -200,13 +200,12 @@ impl<'s> PoolEvaluation<'s> {
         self.starting.contains(member.index.into())
     }
 
-    /// Returns whether members are unavailable, but only ones that have never been up, as in a site that is still booting.
+    /// Returns whether members are unavailable, but only because a new cluster is still booting.
     pub(super) fn lacks_only_new_nodes(&self) -> bool {
         let unavailable =
             self.members().filter(|member| member.is_withdrawn() || self.down_since(member).is_some());
         let unavailable: MemberSet = unavailable.map(|member| usize::from(member.index)).collect();
-        // An update can replace the addresses of a cluster that has clients, without any confirmation.
-        self.cluster.writer.is_none() && !unavailable.is_empty() && unavailable.is_subset(self.never_up)
+        !unavailable.is_empty() && unavailable.is_subset(self.unbooted)
     }
 
     /// Returns the weight of each node that passes its check and is not withdrawn, by the node's index.
