@@ -392,6 +392,24 @@ fn without_queries_a_failed_cluster_reports_address_space() {
 }
 
 #[test]
+fn site_that_has_never_booted_has_no_earlier_share() {
+    let mut server = SampledServer::start_cold_with(
+        &CLUSTERS.replace("192.0.2.1", "203.0.113.1").replace("cluster.sin", "cluster.sgp"),
+    );
+    server.sim.bring_all_up();
+    server.sim.reload(&config_files(CLUSTERS)).unwrap();
+    server.fail("sin");
+    server.run(1, &[]);
+    assert!(!server.shares.failovers.contains_key("sin"));
+
+    server.sim.bring_all_up();
+    server.run(1, &[]);
+    server.fail("sin");
+    server.run(1, &[]);
+    assert!(server.shares.failovers.contains_key("sin"));
+}
+
+#[test]
 fn step_keeps_the_peak_load_of_a_cluster_and_of_its_fullest_node() {
     let mut server = SampledServer::start();
     for loads in [[0.25, 0.25], [1.5, 0.5], [0.5, 0.5]] {

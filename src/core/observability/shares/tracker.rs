@@ -16,6 +16,7 @@ use super::{
 use crate::authority::impact::address_shares::AddressSpaceShares;
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::topology::cluster::IpFamily;
 
 /// The period over which shares of queries are measured.
 const SHARE_WINDOW: Duration = Duration::from_secs(60);
@@ -93,6 +94,10 @@ impl ShareTracker {
         if has_rotation_changed {
             self.outages.retain(|name, _| out.contains(name));
             for name in out.difference(&self.out_of_rotation) {
+                if is_unbooted(snapshot, name) {
+                    continue;
+                }
+
                 let before = match self.share_while_in_rotation(name).or_else(|| recorded_share(name)) {
                     Some(fraction) => ClusterShare { fraction, of: ClusterShareBasis::Queries },
                     None => {
@@ -283,6 +288,20 @@ fn rank_destinations(
     destinations.sort_by(|a, b| b.fraction.total_cmp(&a.fraction));
     destinations.truncate(MAX_DESTINATIONS);
     destinations
+}
+
+/// Returns whether the cluster is new and none of its addresses has been up, so that it has never had traffic.
+fn is_unbooted(snapshot: &Snapshot, name: &str) -> bool {
+    let plan = &*snapshot.plan;
+    let Some(id) = plan.inventory.find_id(name) else { return false };
+    let cluster = plan.inventory.cluster(id);
+
+    let mut unbooted = [0_usize; 2];
+    for (kind, live) in plan.pool_kinds.iter().zip(&snapshot.pools[id].pools) {
+        let count = &mut unbooted[kind.family as usize];
+        *count = live.unbooted.len().max(*count);
+    }
+    unbooted != [0, 0] && unbooted == IpFamily::ALL.map(|family| cluster.members(family).count())
 }
 
 fn select_clusters(snapshot: &Snapshot, predicate: fn(&ClusterPools) -> bool) -> ClusterNames {
