@@ -109,6 +109,7 @@ impl RemovalCheck {
             since: now,
             description: (&*summary).into(),
             is_from_repository: config.git.is_some(),
+            is_noncritical: self.removals.is_noncritical(),
         });
         Err(vec![
             Diagnostic::global_error(format!(
@@ -174,6 +175,7 @@ impl RemovalGuard {
             since: since?,
             description: unconfirmed?.into(),
             is_from_repository: config.git.is_some(),
+            is_noncritical: removals.is_noncritical(),
         })
     }
 }

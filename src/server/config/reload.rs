@@ -366,6 +366,7 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
         since: unix_now(),
         description: message,
         is_from_repository: false,
+        is_noncritical: false,
     })
 }
 

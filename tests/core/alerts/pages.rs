@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
 use steerdns_core::observability::alert::condition::{AlertKind, AlertSeverity};
 use steerdns_core::observability::alert::delivery::filter::AlertFilter;
@@ -177,5 +178,22 @@ fn site_that_is_renumbered_to_dead_addresses_pages() {
         let (pages, _) = server.collect_notifications();
         let kinds: Vec<AlertKind> = pages.iter().map(|page| page.kind).collect();
         assert_eq!(kinds, [AlertKind::ClusterDown], "restart: {needs_restart}");
+    }
+}
+
+#[test]
+fn removal_is_noncritical_only_if_all_removed_services_were() {
+    for (was_critical, remaining, expected) in [
+        (false, PLAY, true),
+        (true, PLAY, false),
+        (false, "service.other = { clusters = ['sin', 'fra'], critical = false }\n", false),
+    ] {
+        let before = files_with_staging(&["stg"], was_critical).load().unwrap().plan;
+        let after = files_with(remaining).load().unwrap().plan;
+        let removals =
+            RemovalBaseline::from_plan(&before).find_removals(&RemovalBaseline::from_plan(&after), &after);
+
+        assert!(removals.destructive_summary().is_some());
+        assert_eq!(removals.is_noncritical(), expected, "{removals:?}");
     }
 }

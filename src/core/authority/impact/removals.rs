@@ -61,6 +61,12 @@ pub struct RemovalBaseline {
     /// Those that need no wildcard or alias for that, which usually leads to something other than a nameserver.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     directly_reachable_zones: BTreeSet<String>,
+    /// The names of the services with `critical = false`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    noncritical_services: BTreeSet<Arc<str>>,
+    /// The clusters that only those services use.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    noncritical_clusters: BTreeSet<Arc<str>>,
 }
 
 /// The settings of a dynamic zone that decide which of its records are served.
@@ -125,6 +131,9 @@ impl RemovalBaseline {
             }
             zones.entry(route.zone).or_default().extend(service.names().map(|name| name.to_string().into()));
             baseline.backup_names.extend(service.backup.iter().map(|name| name.to_string().into()));
+            if !service.is_critical {
+                baseline.noncritical_services.extend(service.names().map(|name| name.to_string().into()));
+            }
             used.extend(&plan.policy(service.policy).clusters);
             used.extend(service.all_down.fallback_cluster());
         }
@@ -132,6 +141,9 @@ impl RemovalBaseline {
         let with_origin =
             |(zone, services)| (plan.served_zones[zone as usize].origin.to_string().into(), services);
         baseline.services = zones.into_iter().map(with_origin).collect();
+        for id in plan.find_noncritical_clusters() {
+            baseline.noncritical_clusters.insert(Arc::clone(&plan.inventory.cluster(id).key));
+        }
 
         for cluster in used.into_iter().map(|id| plan.inventory.cluster(id)) {
             let count = |family| match cluster.target {
@@ -263,8 +275,11 @@ impl RemovalBaseline {
         }
 
         let mut destructive = Vec::new();
+        let mut noncritical_count = 0;
         if is_destructive {
             destructive.push(format!("{} no longer served", format_names_with_verb(&services)));
+            noncritical_count +=
+                usize::from(services.iter().all(|name| self.noncritical_services.contains(name)));
         }
 
         // Roles may share all of their machines or none, so these bounds report only certain removals.
@@ -281,11 +296,18 @@ impl RemovalBaseline {
                 "{removed} of {old} clusters {verb} no longer used ({})",
                 format_name_list(&keys)
             ));
+            noncritical_count += usize::from(keys.iter().all(|key| self.noncritical_clusters.contains(*key)));
         }
 
         for (key, old) in &old_clusters {
-            destructive
-                .extend(new_clusters.get(key).and_then(|new| describe_address_removal(key, *old, *new)));
+            if let Some(message) =
+                new_clusters.get(key).and_then(|new| describe_address_removal(key, *old, *new))
+            {
+                destructive.push(message);
+                noncritical_count += usize::from(
+                    next.noncritical_clusters.contains(key) && self.noncritical_clusters.contains(key),
+                );
+            }
         }
         destructive.extend(self.describe_inventory_removals(next));
 
@@ -296,7 +318,7 @@ impl RemovalBaseline {
                 destructive.push(format!("no nameserver of {zone} has an address record"));
             }
         }
-        RemovalReport { services, destructive }
+        RemovalReport { services, destructive, noncritical_count }
     }
 
     /// Returns [`RemovalBaseline::clusters`] with one entry for each site that `other` does not split into roles.
@@ -382,9 +404,16 @@ pub struct RemovalReport {
     pub services: Vec<Arc<str>>,
     /// One message per destructive removal, such as a quarter of a zone's services or half of the clusters.
     destructive: Vec<String>,
+    /// How many of those messages are only about services with `critical = false`.
+    noncritical_count: usize,
 }
 
 impl RemovalReport {
+    /// Returns whether the change is destructive, but not for any critical service.
+    pub fn is_noncritical(&self) -> bool {
+        self.noncritical_count > 0 && self.noncritical_count == self.destructive.len()
+    }
+
     /// Returns one message about the destructive removals, if there are any.
     pub fn destructive_summary(&self) -> Option<String> {
         let more = self.destructive.len().saturating_sub(LISTED_NAMES_MAX);

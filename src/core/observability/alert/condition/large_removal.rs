@@ -14,6 +14,8 @@ pub struct LargeRemoval {
     pub description: Arc<str>,
     /// Whether the configuration comes from a git repository, which also holds the previous version.
     pub is_from_repository: bool,
+    /// Whether only services with `critical = false` are affected.
+    pub is_noncritical: bool,
 }
 
 impl LargeRemoval {
@@ -55,7 +57,10 @@ pub fn removal_conditions(
             "a destructive configuration change was applied (roll back with `{rollback}`, or confirm with \
              `{CONFIRM_COMMAND}`)"
         );
-        condition(AlertKind::AnswersRemoved, removal, prefix)
+        AlertCondition {
+            is_noncritical: removal.is_noncritical,
+            ..condition(AlertKind::AnswersRemoved, removal, prefix)
+        }
     });
     let pending = pending.map(|removal| {
         let prefix = format!(
@@ -79,6 +84,7 @@ mod tests {
                 since: Duration::ZERO,
                 description: Arc::clone(&description),
                 is_from_repository,
+                is_noncritical: false,
             };
             let summaries: Vec<String> = removal_conditions(Some(&removal), Some(&removal))
                 .map(|condition| condition.summary)
