@@ -280,6 +280,8 @@ fn services_with_identical_answers_are_grouped_but_counted_individually() {
     assert_eq!(single_service(&impact).services, ["play.live.example.com.", "ingest.live.example.com."]);
     // A quarter of the clients move for two of the three services.
     assert_near(impact.moved, 0.25 * 2.0 / 3.0);
+    let summary = impact.summary();
+    assert!(summary.contains(": 25.0% of the clients of play.live.example.com A move"), "{summary}");
 }
 
 #[test]

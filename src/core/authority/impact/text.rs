@@ -12,20 +12,10 @@ use crate::steering::choose::NoClusterReason;
 
 /// Maximum number of service names to list. The rest are only counted.
 const LISTED_SERVICES_MAX: usize = 4;
-/// A service's share is named next to the mean of all services if it is this many times as large.
-const NOTABLE_SHARE_RATIO: f64 = 1.2;
 /// Smaller shares are omitted because they would display as 0.0%.
 pub(super) const VISIBLE_SHARE_MIN: f64 = 0.0005;
 /// Shown instead of a cluster name for clients that get no address.
 pub(super) const NO_CLUSTER: &str = "(none)";
-
-/// Returns the words that follow the `mean` share of moved clients, if it understates that of the `largest` service.
-fn qualify_mean(mean: f64, largest: &ServiceImpact) -> Option<String> {
-    let name = largest.services.first()?.trim_end_matches('.');
-    let share = largest.moved.share;
-    (share > NOTABLE_SHARE_RATIO * mean)
-        .then(|| format!(" across all services ({} for {name} {})", format_percent(share), largest.family))
-}
 
 impl ImpactReport {
     /// Returns a one-line summary.
@@ -36,16 +26,7 @@ impl ImpactReport {
             let _ = write!(text, ", in addition to {}", self.down.join(", "));
         }
 
-        let moved = match self.moved {
-            0.0 => "no clients move to another cluster".into(),
-            moved => {
-                let weighted = self.format_weighted(moved, |impact| impact.moved);
-                let largest = self.critical_services().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
-                let scope = largest.and_then(|impact| qualify_mean(moved, impact)).unwrap_or_default();
-                format!("{} of clients{weighted} move to another cluster{scope}", format_percent(moved))
-            }
-        };
-        let _ = write!(text, ": {moved}");
+        let _ = write!(text, ": {}", self.describe_moved_clients());
 
         if self.unanswered > 0.0 {
             let weighted = self.format_weighted(self.unanswered, |impact| impact.unanswered);
@@ -70,6 +51,35 @@ impl ImpactReport {
             );
         }
         text
+    }
+
+    /// Names the most affected service, unless all services are affected alike.
+    fn describe_moved_clients(&self) -> String {
+        let largest = self.critical_services().max_by(|a, b| a.moved.share.total_cmp(&b.moved.share));
+        if let Some(largest) = largest
+            && let Some(name) = largest.services.first()
+            && largest.moved.share - self.moved >= VISIBLE_SHARE_MIN
+        {
+            let share = format_percent(largest.moved.share);
+            let name = name.trim_end_matches('.');
+            let total = match (&self.queries, &self.by_size) {
+                (Some(queries), _) => format!(" ({} of all queries)", format_percent(queries.moved)),
+                (None, Some(by_size)) => {
+                    format!(" ({} of all traffic, by cluster size)", format_percent(by_size.moved))
+                }
+                (None, None) => String::new(),
+            };
+            return format!(
+                "{share} of the clients of {name} {} move to another cluster{total}",
+                largest.family
+            );
+        }
+
+        if self.moved <= 0.0 {
+            return "no clients move to another cluster".into();
+        }
+        let weighted = self.format_weighted(self.moved, |impact| impact.moved);
+        format!("{} of clients{weighted} move to another cluster", format_percent(self.moved))
     }
 
     /// Returns the parenthesis that follows `by_address`, if there is another figure to show.
