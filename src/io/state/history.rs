@@ -16,6 +16,7 @@ use serde::Deserialize;
 use super::audit::{open_for_append, read_last_byte};
 use super::read_bytes;
 use crate::private_dir;
+use steerdns_core::base::time::duration_to_millis;
 use steerdns_core::observability::history::entry::HistoryPage;
 use steerdns_core::observability::history::entry::{HistoryEntry, HistoryEvent};
 use steerdns_core::observability::history::period::ReportPeriod;
@@ -25,8 +26,10 @@ use steerdns_core::observability::history::period::ReportPeriod;
 pub const HISTORY_DIR: &str = "history";
 /// A segment is deleted this long after its last entry.
 const RETENTION: Duration = Duration::from_secs(7 * SECS_PER_DAY);
-/// The maximum total size of all segments. Beyond it, the oldest are deleted regardless of their age.
+/// The maximum total size of all segments. Beyond it, some are deleted regardless of their age.
 pub const MAX_HISTORY_BYTES: u64 = 64 << 20;
+/// This much of the oldest history is deleted only by age, so that hours of flapping do not erase the week before.
+const PROTECTED_BYTES: u64 = MAX_HISTORY_BYTES / 4;
 /// The size of a full segment, which is also how much history is deleted at a time.
 const MAX_SEGMENT_BYTES: u64 = 2 << 20;
 const SECS_PER_DAY: u64 = 86_400;
@@ -92,17 +95,28 @@ pub fn append_history(directory: &Path, header: &[u8], lines: &mut Vec<u8>, now:
     Ok(())
 }
 
-/// Deletes the `earlier` segments that have expired at Unix time `now`, or that leave no space for a newest
-/// one of `size` bytes.
+/// Deletes the `earlier` segments that have expired at Unix time `now`. To make space for a newest one of `size`
+/// bytes, also deletes the oldest after the first [`PROTECTED_BYTES`].
 fn prune_segments(earlier: &[HistorySegment], size: u64, now: Duration) -> io::Result<()> {
     let mut total = earlier.iter().map(|segment| segment.size).sum::<u64>() + size;
+    let mut kept = 0;
     for segment in earlier {
-        if total > MAX_HISTORY_BYTES || now.saturating_sub(segment.mtime) > RETENTION {
+        let is_protected = kept + segment.size <= PROTECTED_BYTES;
+        if (total > MAX_HISTORY_BYTES && !is_protected) || now.saturating_sub(segment.mtime) > RETENTION {
             fs::remove_file(&segment.path)?;
             total -= segment.size;
+        } else {
+            kept += segment.size;
         }
     }
     Ok(())
+}
+
+/// Returns a line that stands for the deleted segments between `previous` and Unix time `ms`.
+fn format_deletion(previous: &HistorySegment, ms: u64) -> String {
+    let since_ms = duration_to_millis(previous.mtime).min(ms);
+    let entry = HistoryEntry { ms, event: HistoryEvent::Dropped { since_ms, count: 0 } };
+    String::from_utf8_lossy(&entry.to_json_line()).into_owned()
 }
 
 /// The fields of an entry that decide whether it is selected.
@@ -131,9 +145,12 @@ pub fn read_history_page(
 
     let mut page = HistoryPage::default();
     let mut ms = 0;
-    for HistorySegment { number, path, .. } in
-        segments.iter().filter(|segment| u64::from(segment.number) >= cursor >> 32)
-    {
+    for (index, HistorySegment { number, path, .. }) in segments.iter().enumerate() {
+        if u64::from(*number) < cursor >> 32 {
+            continue;
+        }
+        let before_gap = segments[..index].last().filter(|previous| number - previous.number > 1);
+
         // The server may have deleted the file in the meantime.
         let Some(bytes) = read_bytes(path).map_err(|reason| read_error(path, &reason))? else { continue };
         let mut offset = if u64::from(*number) == cursor >> 32 { cursor as u32 as usize } else { 0 };
@@ -148,7 +165,12 @@ pub fn read_history_page(
                     String::from_utf8_lossy(&HistoryEntry { ms, event: HistoryEvent::Damaged }.to_json_line())
                         .into_owned()
                 };
-                let text = text.filter(|_| header.is_some()).map_or_else(damaged_entry, str::to_owned);
+                let mut text = text.filter(|_| header.is_some()).map_or_else(damaged_entry, str::to_owned);
+                if offset == 0
+                    && let Some(previous) = before_gap
+                {
+                    text += &format_deletion(previous, ms);
+                }
                 if page.lines.len() + text.len() > max_bytes {
                     return Ok(HistoryPage { next: Some(u64::from(*number) << 32 | offset as u64), ..page });
                 }

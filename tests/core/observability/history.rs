@@ -940,7 +940,7 @@ fn history_retains_seven_days() {
 }
 
 #[test]
-fn history_never_exceeds_64_mib() {
+fn history_never_exceeds_64_mib_and_a_flood_spares_the_oldest_entries() {
     let directory = tempfile::tempdir().unwrap();
     let (lines, mut max_size) = (entry_line(1, &"x".repeat(1000)).repeat(5000), 0);
     for _ in 0..16 {
@@ -950,7 +950,21 @@ fn history_never_exceeds_64_mib() {
         max_size = max_size.max(sizes.sum());
     }
     assert!((MAX_HISTORY_BYTES * 9 / 10..=64 << 20).contains(&max_size), "{max_size}");
-    assert!(!directory.path().join("00000001.jsonl").exists(), "the oldest file is deleted");
+    assert!(directory.path().join("00000001.jsonl").exists(), "the oldest file is kept");
+    assert!(!directory.path().join("00000009.jsonl").exists());
+}
+
+#[test]
+fn deleted_file_in_the_middle_of_the_history_is_a_gap() {
+    let directory = tempfile::tempdir().unwrap();
+    (0..4).for_each(|day| append_lines(directory.path(), entry_line(day, ""), day));
+    fs::remove_file(directory.path().join("00000002.jsonl")).unwrap();
+
+    let lines = read_history_page(directory.path(), ALL_TIME, 0, usize::MAX).unwrap().lines;
+    let entries = ServerLog::parse("ns1", lines.as_bytes()).entries;
+    let is_gap: Vec<bool> =
+        entries.iter().map(|entry| matches!(entry.event, HistoryEvent::Dropped { count: 0, .. })).collect();
+    assert_eq!(is_gap, [false, true, false, false]);
 }
 
 #[test]

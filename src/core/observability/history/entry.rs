@@ -68,6 +68,7 @@ pub enum HistoryEvent {
     Dropped {
         /// When the first entry was dropped.
         since_ms: u64,
+        /// 0 if the entries were written, and later deleted to limit the size of the history.
         count: u64,
     },
     /// Snapshots were skipped until now, because too many were queued. Outages and traffic shifts in that

@@ -150,7 +150,8 @@ fn find_isolations(log: &ServerLog) -> Vec<Isolation> {
     let mut isolations: Vec<Isolation> = Vec::new();
     let mut ongoing: Vec<Isolation> = Vec::new();
     for entry in &log.entries {
-        if entry.event == HistoryEvent::Start {
+        // The end of an isolation may be among the dropped entries.
+        if matches!(entry.event, HistoryEvent::Start | HistoryEvent::Dropped { .. }) {
             isolations.append(&mut ongoing);
         }
         for isolation in &mut ongoing {

@@ -228,11 +228,11 @@ impl<'l> ServerTimeline<'l> {
         match entry.event {
             HistoryEvent::Dropped { since_ms, count } => {
                 self.truncate_ongoing(since_ms);
-                self.record_gap(
-                    since_ms,
-                    entry.ms,
-                    format!("the server could not write its history to disk (entries dropped: {count})"),
-                );
+                let why = match count {
+                    0 => "these entries were deleted because the history reached its size limit".into(),
+                    _ => format!("the server could not write its history to disk (entries dropped: {count})"),
+                };
+                self.record_gap(since_ms, entry.ms, why);
             }
             _ if entry.ms.saturating_add(CLOCK_STEP_BACK_MS) < last.ms => {
                 self.record_gap(
