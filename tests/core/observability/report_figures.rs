@@ -441,6 +441,7 @@ fn report_figures_equal_those_computed_from_the_answers_in_random_scenarios() {
         ("failback = \"manual\"", ""),
         ("", ""),
         ("min_nodes = 2\nfailback = \"manual\"", "all_down = \"servfail\""),
+        // This regains at least nine slots per second, so the history records every step that the clients sample.
         ("ramp = \"6s\"", ""),
         ("", "answers = 1"),
     ];
