@@ -40,7 +40,7 @@ pub(super) struct HistorySegment {
     pub(super) path: PathBuf,
     pub(super) size: u64,
     /// The file's modification time, as Unix time.
-    mtime: Duration,
+    pub(super) mtime: Duration,
 }
 
 /// Oldest first.
@@ -112,8 +112,13 @@ fn prune_segments(earlier: &[HistorySegment], size: u64, now: Duration) -> io::R
     Ok(())
 }
 
+/// Returns the segment that precedes the one at `index`, if others between them were deleted.
+pub(super) fn find_segment_before_gap(segments: &[HistorySegment], index: usize) -> Option<&HistorySegment> {
+    segments[..index].last().filter(|previous| segments[index].number - previous.number > 1)
+}
+
 /// Returns a line that stands for the deleted segments between `previous` and Unix time `ms`.
-fn format_deletion(previous: &HistorySegment, ms: u64) -> String {
+pub(super) fn format_deletion(previous: &HistorySegment, ms: u64) -> String {
     let since_ms = duration_to_millis(previous.mtime).min(ms);
     let entry = HistoryEntry { ms, event: HistoryEvent::Dropped { since_ms, count: 0 } };
     String::from_utf8_lossy(&entry.to_json_line()).into_owned()
@@ -149,7 +154,7 @@ pub fn read_history_page(
         if u64::from(*number) < cursor >> 32 {
             continue;
         }
-        let before_gap = segments[..index].last().filter(|previous| number - previous.number > 1);
+        let before_gap = find_segment_before_gap(&segments, index);
 
         // The server may have deleted the file in the meantime.
         let Some(bytes) = read_bytes(path).map_err(|reason| read_error(path, &reason))? else { continue };

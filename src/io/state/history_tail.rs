@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use super::history::list_segments;
+use super::history::{find_segment_before_gap, format_deletion, list_segments};
+use steerdns_core::base::time::duration_to_millis;
 
 /// A reader's position in the history log. The default is the start of the oldest file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,7 +30,7 @@ impl HistoryTail {
             *self = HistoryTail::default();
         }
         let mut read_bytes = 0;
-        for segment in &segments {
+        for (index, segment) in segments.iter().enumerate() {
             let offset = if segment.number == self.segment { self.offset } else { 0 };
             if segment.number < self.segment || offset >= segment.size {
                 continue;
@@ -45,6 +46,14 @@ impl HistoryTail {
             file.seek(SeekFrom::Start(offset))?;
             let mut bytes = Vec::new();
             read_bytes += file.take(super::MAX_HISTORY_BYTES).read_to_end(&mut bytes)? as u64;
+
+            // The deleted files matter only if this reader has not seen them.
+            if let Some(previous) = find_segment_before_gap(&segments, index)
+                && previous.number == self.segment
+            {
+                consume(format_deletion(previous, duration_to_millis(previous.mtime)).as_bytes());
+            }
+
             // An unterminated last line is still being written, or was torn when the server stopped.
             let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
             consume(&bytes[..length]);
@@ -79,5 +88,9 @@ mod tests {
         std::fs::remove_file(directory.path().join("00000002.jsonl")).unwrap();
         write("00000001.jsonl", "new\n");
         assert_eq!(read(100), ("new\n".into(), true), "a deleted history is followed from its new start");
+
+        write("00000003.jsonl", "later\n");
+        let (text, _) = read(100);
+        assert!(text.contains("dropped") && text.ends_with("\nlater\n"), "{text}");
     }
 }
