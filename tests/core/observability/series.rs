@@ -392,6 +392,21 @@ fn without_queries_a_failed_cluster_reports_address_space() {
 }
 
 #[test]
+fn earlier_share_includes_the_clients_of_a_cluster_that_failed_before() {
+    let mut server = SampledServer::start();
+    server.run(1, &[]);
+    let own = server.shares.current["fra"].fraction;
+    server.fail("sin");
+    server.run(1, &[]);
+    server.fail("fra");
+    server.run(1, &[]);
+
+    let failover = &server.shares.failovers["fra"];
+    let fraction = failover.most_affected.as_ref().unwrap().fraction;
+    assert!(fraction > own && (fraction - failover.before.fraction).abs() < 1e-9, "{failover:?}");
+}
+
+#[test]
 fn site_that_has_never_booted_has_no_earlier_share() {
     let mut server = SampledServer::start_cold_with(
         &CLUSTERS.replace("192.0.2.1", "203.0.113.1").replace("cluster.sin", "cluster.sgp"),

@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::client_weights::list_address_share;
 use super::displaced::{ClientGroup, DisplacementReason, find_displacements};
+use crate::authority::plan::Plan;
 use crate::authority::snapshot::Snapshot;
 use crate::topology::cluster::ClusterId;
+
+const ROUNDING_TOLERANCE: f64 = 1e-12;
 
 /// A share of address space in the service and address family in which it is largest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,6 +31,8 @@ pub(crate) struct AddressSpaceShares {
     pub(crate) largest: BTreeMap<Arc<str>, ServiceShare>,
     /// The addresses that each cluster gets now.
     pub(crate) served: BTreeMap<Arc<str>, f64>,
+    /// The same share in the service for which it is largest. Omits the clusters that get none.
+    pub(crate) largest_served: BTreeMap<Arc<str>, ServiceShare>,
     /// The addresses that do not get healthy nodes of their first choice, by that choice and by the cluster
     /// that they get.
     pub(crate) moves: BTreeMap<Arc<str>, BTreeMap<Arc<str>, f64>>,
@@ -42,7 +47,7 @@ impl AddressSpaceShares {
         groups.retain(|group| plan.is_critical_route(&group.route));
 
         let mut weights = vec![0.0; plan.inventory.clusters.len()];
-        let mut largest: BTreeMap<ClusterId, (f64, &ClientGroup)> = BTreeMap::new();
+        let mut group_fractions: Vec<BTreeMap<ClusterId, f64>> = Vec::new();
         for group in &groups {
             let service = group.view(snapshot);
             let map = &plan.map(group.route.map).policy_map;
@@ -53,12 +58,10 @@ impl AddressSpaceShares {
                 }
             }
 
-            for (id, fraction) in fractions {
+            for (id, fraction) in &fractions {
                 weights[usize::from(id.0)] += group.demand * fraction;
-                if largest.get(&id).is_none_or(|(other, _)| fraction > *other) {
-                    largest.insert(id, (fraction, group));
-                }
             }
+            group_fractions.push(fractions);
         }
 
         let total: f64 = weights.iter().sum();
@@ -71,13 +74,15 @@ impl AddressSpaceShares {
             plan.inventory.ids().zip(weights).map(|(id, weight)| (name(id), weight / total)).collect();
         let mut shares =
             AddressSpaceShares { served: preferred.clone(), preferred, ..AddressSpaceShares::default() };
-        for (id, (fraction, group)) in largest {
-            let Some(owner) = group.services.first() else { continue };
-            let service = format!("{} {}", owner.trim_end_matches('.'), group.route.rtype_name());
-            shares.largest.insert(name(id), ServiceShare { service, fraction });
-        }
+        shares.largest = find_largest_shares(plan, &groups, &group_fractions);
 
         for displaced in find_displacements(snapshot, &groups) {
+            let fractions = &mut group_fractions[displaced.client_group];
+            *fractions.entry(displaced.from).or_default() -= displaced.share;
+            if let Some(to) = displaced.to {
+                *fractions.entry(to).or_default() += displaced.share;
+            }
+
             let share = groups[displaced.client_group].demand * displaced.share / total;
             *shares.served.entry(name(displaced.from)).or_default() -= share;
             if let Some(to) = displaced.to
@@ -94,8 +99,30 @@ impl AddressSpaceShares {
 
         // Rounding errors must not leave a share to a cluster that has lost all its clients.
         for share in shares.served.values_mut() {
-            *share = if *share < 1e-12 { 0.0 } else { share.min(1.0) };
+            *share = if *share < ROUNDING_TOLERANCE { 0.0 } else { share.min(1.0) };
         }
+        shares.largest_served = find_largest_shares(plan, &groups, &group_fractions);
+        shares.largest_served.retain(|_, share| share.fraction >= ROUNDING_TOLERANCE);
         shares
     }
+}
+
+/// `group_fractions` has each cluster's share in each of `groups`.
+fn find_largest_shares(
+    plan: &Plan,
+    groups: &[ClientGroup],
+    group_fractions: &[BTreeMap<ClusterId, f64>],
+) -> BTreeMap<Arc<str>, ServiceShare> {
+    let mut largest: BTreeMap<Arc<str>, ServiceShare> = BTreeMap::new();
+    for (group, fractions) in groups.iter().zip(group_fractions) {
+        let Some(owner) = group.services.first() else { continue };
+        for (&id, &fraction) in fractions {
+            let key = &plan.inventory.cluster(id).key;
+            if largest.get(key).is_none_or(|other| fraction > other.fraction) {
+                let service = format!("{} {}", owner.trim_end_matches('.'), group.route.rtype_name());
+                largest.insert(Arc::clone(key), ServiceShare { service, fraction });
+            }
+        }
+    }
+    largest
 }

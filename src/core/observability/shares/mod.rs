@@ -69,7 +69,7 @@ impl ClusterShare {
 pub struct ClusterFailover {
     /// The cluster's share of all traffic before it left rotation.
     pub before: ClusterShare,
-    /// The service that depends most on the cluster. `None` if it is no client's first choice.
+    /// The service that depended most on the cluster. `None` if it had no clients, and is no client's first choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_affected: Option<ServiceShare>,
     /// The clusters that took over the most, largest first. Empty if no other cluster took over.
@@ -136,7 +136,7 @@ pub struct ClusterShares {
     pub recent_queries: QueryShareWindow,
     /// The share of each cluster, by name.
     pub current: HashMap<Arc<str>, ClusterShare>,
-    /// [`ClusterFailover::most_affected`], also for the clusters in rotation.
+    /// Each cluster's largest share of the clients that prefer it in one service.
     pub most_affected: BTreeMap<Arc<str>, ServiceShare>,
     /// The clusters that are out of rotation and would otherwise have traffic, by name.
     pub failovers: HashMap<Arc<str>, ClusterFailover>,

@@ -13,7 +13,7 @@ use super::{
     ClusterFailover, ClusterShare, ClusterShareBasis, ClusterShares, FailoverDestination, MIN_SHARE_QUERIES,
     QueryShareWindow, is_in_rotation, is_out_of_rotation,
 };
-use crate::authority::impact::address_shares::AddressSpaceShares;
+use crate::authority::impact::address_shares::{AddressSpaceShares, ServiceShare};
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::topology::cluster::IpFamily;
@@ -65,6 +65,8 @@ struct WindowSlice {
 #[derive(Debug)]
 struct OutageTraffic {
     before: ClusterShare,
+    /// Includes the clients that the cluster had taken over. `None` if it was not seen to have any clients.
+    most_affected: Option<ServiceShare>,
     /// The clusters that serve its clients, including itself. `None` until the first answers are attributed.
     destinations: Option<ClusterNames>,
     /// The answers that each destination has taken over since the destinations last changed.
@@ -110,7 +112,10 @@ impl ShareTracker {
                 };
                 // A cluster that no client gets, such as an unused one, has no traffic to follow.
                 if before.fraction > 0.0 || self.address_space.moves.contains_key(name) {
-                    let outage = OutageTraffic { before, destinations: None, moved: BTreeMap::new() };
+                    let most_affected =
+                        previous.as_ref().and_then(|previous| previous.largest_served.get(name)).cloned();
+                    let outage =
+                        OutageTraffic { before, most_affected, destinations: None, moved: BTreeMap::new() };
                     self.outages.insert(Arc::clone(name), outage);
                 }
             }
@@ -265,7 +270,7 @@ impl ShareTracker {
                 ClusterShareBasis::AddressSpace,
             )
         };
-        let most_affected = self.address_space.largest.get(name).cloned();
+        let most_affected = outage.most_affected.as_ref().or(self.address_space.largest.get(name)).cloned();
         ClusterFailover { before: outage.before, most_affected, to, to_of }
     }
 }

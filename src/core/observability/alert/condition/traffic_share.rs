@@ -31,11 +31,14 @@ fn find_traffic(cluster: &str, snapshot: &Snapshot, shares: &ClusterShares) -> O
     if !is_out_of_rotation(pools) {
         return None;
     }
+    let most_affected = failover.and_then(|failover| failover.most_affected.as_ref());
+    let most_affected = most_affected.or(shares.most_affected.get(cluster));
+
     let failover =
         failover.filter(|failover| failover.to_of == ClusterShareBasis::Queries && !failover.to.is_empty());
     let measured = failover.map(|failover| match before.of {
         ClusterShareBasis::Queries => format!("which now go to {}", failover.list_destinations()),
         ClusterShareBasis::AddressSpace => format!("and {}", failover.describe_destinations()),
     });
-    Some(OutageTraffic { share: before.describe(shares.most_affected.get(cluster)), measured })
+    Some(OutageTraffic { share: before.describe(most_affected), measured })
 }
