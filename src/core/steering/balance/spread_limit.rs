@@ -32,10 +32,13 @@ impl SpreadLimit {
     ) {
         let BalanceConfig { watermarks, report_expiry, .. } = *config;
         let gradual_change = CHANGE_PER_SEC * elapsed.as_secs_f64();
-        if cluster.node_load(report_expiry).is_none() || cluster.is_below(watermarks.low(), report_expiry) {
+        if !cluster.reports_at_least(watermarks.low(), report_expiry) {
             let growth = (gradual_change * self.0).max(MIN_GROWTH_PER_SEC * elapsed.as_secs_f64());
             self.0 = (self.0 + growth).min(SLOTS.into());
-        } else if !cluster.is_below(watermarks.full(), report_expiry) {
+        } else if cluster
+            .valid_report(report_expiry)
+            .is_some_and(|total| total.utilization >= watermarks.full())
+        {
             // The severity is 0.0 if most of the excess is on one node.
             self.0 *= (1.0 - severity / 2.0).min(1.0 / (1.0 + gradual_change));
         }
