@@ -11,6 +11,8 @@ pub struct AdminError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminErrorKind {
+    /// The parameters do not have the expected keys and types.
+    Malformed,
     /// A parameter is missing or invalid.
     Invalid,
     /// The node, service, record, drill, commit or server that the request names does not exist.
@@ -28,6 +30,10 @@ pub enum AdminErrorKind {
 }
 
 impl AdminError {
+    pub fn malformed(message: impl Into<String>) -> AdminError {
+        AdminError { kind: AdminErrorKind::Malformed, message: message.into() }
+    }
+
     pub fn invalid(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Invalid, message: message.into() }
     }

@@ -19,7 +19,7 @@ use crate::admin::requests::{LoadReporter, PushedLoad};
 use steerdns_core::authority::plan::access::AdminRole;
 
 /// The body of `PUT /load/CLUSTER/NODE`.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct LoadBody {
     load: Option<f64>,
 }
@@ -59,10 +59,10 @@ async fn put_load(
     let Path((cluster, node)) =
         node.map_err(|rejection| ApiError::new(rejection.status(), rejection.body_text()))?;
     authorize_push(&backend, &peer, bearer_token(&headers))?;
-    let utilization = parse_body::<LoadBody>(&body).unwrap_or_default().load;
     let hint = "invalid load report: expected a body such as `{\"load\": 0.42}`, where `load` is the \
                 fraction of the node's capacity in use";
-    submit_load(&backend, LoadReporter::Node { cluster, node }, utilization.ok_or(hint))
+    let LoadBody { load } = parse_body(&body).map_err(|_| AdminError::malformed(hint))?;
+    submit_load(&backend, LoadReporter::Node { cluster, node }, load.ok_or(hint))
 }
 
 /// Handles a heartbeat from a node that runs the SRS media server. SRS sends only the path of its heartbeat
@@ -100,7 +100,7 @@ fn submit_srs_heartbeat(
         error
     })?;
     let SrsHeartbeat { device_id, ip, summaries } =
-        parse_body(body).map_err(|error| AdminError::invalid(format!("invalid SRS heartbeat: {error}")))?;
+        parse_body(body).map_err(|error| AdminError::malformed(format!("invalid SRS heartbeat: {error}")))?;
     let utilization = srs_utilization(&summaries);
     let hint =
         "missing `summaries.data.system.cpu_percent`: set `summaries on` in the SRS heartbeat settings";

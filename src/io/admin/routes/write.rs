@@ -222,7 +222,7 @@ fn deserialize<T: DeserializeOwned>(
     audit_action: Option<&'static str>,
 ) -> Result<T, MalformedRequest> {
     T::deserialize(params).map_err(|error| MalformedRequest {
-        error: AdminError::invalid(format!("invalid {request_name} request: {error}")),
+        error: AdminError::malformed(format!("invalid {request_name} request: {error}")),
         audit_action,
     })
 }
