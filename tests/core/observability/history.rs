@@ -557,8 +557,8 @@ fn events_from_servers_with_skewed_clocks_are_merged() {
 #[test]
 fn records_of_an_isolated_server_count_only_if_there_are_no_better_ones() {
     let isolation = |is_isolated: bool| {
-        let details = json!({ "kind": "isolation", "doubts": is_isolated, "family": "IPv4" });
-        json!({ "kind": "event", "of": "isolation", "what": "", "details": details })
+        let details = json!({ "kind": "vantage", "doubts": is_isolated, "family": "IPv4" });
+        json!({ "kind": "event", "of": "vantage", "what": "", "details": details })
     };
     let alone = json!({ "kind": "alert", "alert": "NameserverAlone", "event": "fired", "summary": "" });
     let log = |name: &str, entries: &[(u64, Value)]| {

@@ -263,12 +263,14 @@ impl TrafficShiftTracker {
             }
 
             let home = snapshot.pool(displaced.from, &audience.route);
+            let open_slots =
+                audience.view(&snapshot).cluster_state(&snapshot.pools, displaced.from).pool.open_slots;
             let home_key = &snapshot.plan.inventory.cluster(displaced.from).key;
             if displaced.reason == DisplacementReason::Load
                 && !snapshot.rank_adjustments.shed_shares.contains_key(home_key)
             {
                 // The load balancer lags one step behind the slots that a cluster regains.
-                if home.pool.open_slots != u64::MAX {
+                if open_slots != u64::MAX {
                     continue;
                 }
                 displaced.reason = DisplacementReason::SlowStart;
@@ -276,7 +278,7 @@ impl TrafficShiftTracker {
             }
             let is_ramping =
                 displaced.reason == DisplacementReason::SlowStart && home.limited_since.is_none();
-            let regained_slots = is_ramping.then_some(home.pool.open_slots.count_ones());
+            let regained_slots = is_ramping.then_some(open_slots.count_ones());
 
             let key = traffic_shift_key(&snapshot, audience, &displaced);
             let lists: Vec<u32> = displaced.lists.iter().map(|(list, _)| *list).collect();

@@ -184,7 +184,7 @@ fn backup_name_divides_a_cluster_among_spare_capacity_and_ignores_noise() {
 
     files.append(
         "zones/clusters.toml",
-        "[cluster.ams]\nplace = 'ams'\ncapacity = 100\nnode.ams-1 = '192.0.2.99'\n",
+        "[cluster.ams]\nplace = 'ams'\ncheck = 'edge'\ncapacity = 100\nnode.ams-1 = ['192.0.2.99']\n",
     );
     sim.reload(&files).unwrap();
     assert_eq!(backups(&sim), divided, "before the balancer's next step");
