@@ -15,6 +15,10 @@ use crate::steering::balance::settings::BalanceConfig;
 use crate::steering::rerank::NodeLoadSource;
 use crate::topology::cluster::Cluster;
 
+/// A node's load confirms one that is up to this many times as high. Otherwise a cluster of uneven nodes could stay above its
+/// capacity, and seem to be below the high watermark.
+const CONFIRMED_RATIO: f64 = 1.25;
+
 /// The current reports of all nodes, by cluster and node key. A node's load is the highest among the latest reports
 /// of its [sources](ReportedLoad).
 #[derive(Default)]
@@ -186,12 +190,12 @@ impl ClusterReports {
 
     /// Returns the load of the node that a new client can expect to get.
     ///
-    /// A load above 100% counts only as far as a second node confirms it, because one node may use a wrong unit. The
+    /// A load above 100% counts only as far as a second node [confirms](CONFIRMED_RATIO) it, because one node may use a wrong unit. The
     /// age ignores the oldest quarter of the reports, because a saturated link loses some.
     pub(super) fn node_load(&self) -> UtilizationReport {
         let mut loads: Vec<f64> = self.0.iter().map(|node| node.report.utilization).collect();
         loads.sort_by(|a, b| b.total_cmp(a));
-        let ceiling = loads.get(1).map_or(UTILIZATION_MAX, |second| second.max(1.0));
+        let ceiling = loads.get(1).map_or(UTILIZATION_MAX, |second| (CONFIRMED_RATIO * second).max(1.0));
         let used: f64 =
             self.0.iter().map(|node| node.report.utilization.min(ceiling) * node.available_weight).sum();
         // Rounding must not put the mean of equal loads below a watermark that they reach.

@@ -21,8 +21,8 @@ const INCIDENTS: usize = 3;
 const SETTLING_SECS: u32 = 60;
 const CHECKED_SECS: u32 = 60;
 const CHECK_INTERVAL_SECS: u32 = 6;
-/// A rule's clients return to an idle cluster, and `spread_answers` overloads a cluster with uneven nodes (twice).
-const PAST_FAILURES: [u64; 3] = [166, 198, 256];
+/// A rule's clients return to an idle cluster, and uneven nodes hide an overload (three times).
+const PAST_FAILURES: [u64; 4] = [166, 196, 198, 256];
 
 #[derive(Clone, Copy, Debug)]
 enum Incident {
