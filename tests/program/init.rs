@@ -55,6 +55,17 @@ fn assert_check_is_clean(directory: &Path) {
 }
 
 #[test]
+fn public_listener_gets_files_whose_placeholders_fail_a_strict_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let (code, output) =
+        run_init(dir.path(), &format!("{ZONE_FLAG} --listen 0.0.0.0:53 --cluster sin=192.0.2.1"));
+    assert!(code == 0 && output.contains("has the placeholder address"), "{output}");
+
+    let check = run_steerdns(&["check", "--strict"], &dir.path().join("steerdns.toml"));
+    assert_eq!(check.status.code(), Some(1));
+}
+
+#[test]
 fn each_us_coast_and_a_public_resolver_in_asia_get_their_nearest_cluster() {
     let (dir, node) = (tempfile::tempdir().unwrap(), MockWebhook::start(&[]));
     let probe = node.address;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::support::output::format_full_diagnostics;
 use steerdns_config::diagnostic::{Diagnostic, Severity};
 use steerdns_config::read::FileSystem;
+use steerdns_config::validate::PLACEHOLDER_ADDRESS_CODE;
 use steerdns_core::base::text::format_list;
 use steerdns_io::load::ConfigLoader;
 use steerdns_io::load::disk::local_file_system;
@@ -26,7 +27,8 @@ pub(crate) fn ensure_absent<'p>(dir: &Path, paths: impl IntoIterator<Item = &'p 
 }
 
 /// Validates the generated configuration `files` as `check --strict` would if they were in `dir`, together
-/// with any zones already there. Fails on errors or warnings, and otherwise returns the remaining notes.
+/// with any zones already there. Returns the notes, and the warnings about the placeholder addresses that
+/// `init` itself writes. Fails on any other diagnostic.
 pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<Vec<Diagnostic>, String> {
     let files: Vec<(PathBuf, &String)> =
         files.iter().map(|(path, text)| (join_path(dir, path), text)).collect();
@@ -51,7 +53,9 @@ pub(crate) fn validate_files(dir: &Path, files: &[(PathBuf, String)]) -> Result<
             Ok(loaded) => [loaded.diagnostics, loaded.expectations.failures].concat(),
             Err(diagnostics) => diagnostics,
         };
-    if diagnostics.iter().all(|diagnostic| diagnostic.severity == Severity::Note) {
+    if diagnostics.iter().all(|diagnostic| {
+        diagnostic.severity == Severity::Note || diagnostic.code == Some(PLACEHOLDER_ADDRESS_CODE)
+    }) {
         return Ok(diagnostics);
     }
 

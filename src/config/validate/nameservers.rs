@@ -9,6 +9,9 @@ use steerdns_core::dns::dynamic::rrset_write::parse_address;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
 
+/// The code of the warning that a nameserver has a documentation address.
+pub const PLACEHOLDER_ADDRESS_CODE: &str = "placeholder_address";
+
 /// Adds a warning for each documentation address of a zone's nameserver, if resolvers may query this server. They
 /// prefer the zone's address to the parent's glue, so the zone would work only until they look it up.
 pub(super) fn check_nameserver_addresses(config: &ParsedConfig, diagnostics: &mut Vec<Diagnostic>) {
@@ -29,7 +32,8 @@ pub(super) fn check_nameserver_addresses(config: &ParsedConfig, diagnostics: &mu
             let message = format!("nameserver `{}` has the placeholder address {address}", record.owner);
             let hint = "use the nameserver's public address; resolvers prefer this record to the parent \
                         zone's glue, and then return SERVFAIL";
-            diagnostics.push(Diagnostic::warning(span.clone(), message).with_hint(hint));
+            let warning = Diagnostic::warning(span.clone(), message).with_hint(hint);
+            diagnostics.push(Diagnostic { code: Some(PLACEHOLDER_ADDRESS_CODE), ..warning });
         }
     }
 }
