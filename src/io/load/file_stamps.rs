@@ -50,7 +50,7 @@ impl FileStamp {
 
 impl FileStamps {
     /// Call before the file is read. If it is read twice, the first record is retained.
-    pub(super) fn record_file(&mut self, path: &Path) {
+    pub fn record_file(&mut self, path: &Path) {
         if !self.files.contains_key(path) {
             self.files.insert(path.to_owned(), FileStamp::from_path(path));
         }
@@ -105,13 +105,14 @@ impl FileStamps {
     pub fn has_same_contents(&self, tree: &Path, other: &Path) -> bool {
         for (path, names) in &self.directories {
             let Ok(relative) = path.strip_prefix(tree) else { continue };
-            if list_files(&other.join(relative)).ok().as_deref().map(select_config_names) != *names {
+            let other_names = list_files(&other.join(relative)).unwrap_or_default();
+            if select_config_names(&other_names) != names.clone().unwrap_or_default() {
                 return false;
             }
         }
 
         let mut has_compared = false;
-        for path in self.readable_files() {
+        for (path, stamp) in &self.files {
             let Ok(relative) = path.strip_prefix(tree) else { continue };
             // These are read only for diagnostics.
             let name = relative.file_name().unwrap_or_default().to_string_lossy();
@@ -119,7 +120,12 @@ impl FileStamps {
                 continue;
             }
 
-            match (read_file(path), read_file(&other.join(relative))) {
+            let other_path = other.join(relative);
+            if stamp.is_none() && !other_path.exists() {
+                continue;
+            }
+
+            match (read_file(path), read_file(&other_path)) {
                 (Ok(contents), Ok(other_contents)) if contents == other_contents => has_compared = true,
                 _ => return false,
             }

@@ -44,6 +44,8 @@ use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::state_table::changed_checks::ChangedCheckResults;
 use steerdns_core::observability::alert::condition::large_removal::LargeRemoval;
 use steerdns_core::observability::event::{EventPayload, RejectionOccasion};
+use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::discovery::DiscoverySource;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load::emptied_files::FileEmptiness;
@@ -375,7 +377,7 @@ fn removals_after_restore(inputs: &AlertInputs) -> LargeRemoval {
 fn report_reload(
     reloader: &ConfigReloader,
     loaded: &LoadedConfig,
-    loaded_files: FileStamps,
+    file_versions: FileStamps,
     changes: ReloadChanges,
     table: Option<String>,
     destructive: Option<&LargeRemoval>,
@@ -412,8 +414,20 @@ fn report_reload(
         summary: [vec![message], new_findings.clone()].concat().join("\n"),
         warnings: render_lines(&warnings),
         notices: [new_findings, changes.remarks, removal_warning].concat(),
-        loaded_files,
+        loaded_files: add_inventory_files(file_versions, &loaded.plan.inventory),
     }
+}
+
+/// A load does not read these files, but a commit can change them.
+fn add_inventory_files(mut files: FileStamps, inventory: &Inventory) -> FileStamps {
+    for cluster in &inventory.clusters {
+        if let Some(discovery) = &cluster.discovery
+            && let DiscoverySource::File(path) = &discovery.source
+        {
+            files.record_file(path);
+        }
+    }
+    files
 }
 
 fn render_lines(diagnostics: &[Diagnostic]) -> Vec<String> {

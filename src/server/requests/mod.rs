@@ -88,6 +88,7 @@ pub(crate) struct ReloadReport {
     /// What the reload added, removed, renamed or ended, new notes, serials that did not increase, and how many nodes
     /// failed a changed health check.
     pub(crate) notices: Vec<String>,
+    /// The files that the load read or tried to read, and those of inventories.
     pub(crate) loaded_files: FileStamps,
 }
 

@@ -116,6 +116,30 @@ fn rollback_skips_unrelated_commits_but_not_a_change_of_a_geofeed() {
 }
 
 #[test]
+fn rollback_undoes_only_the_change_of_an_inventory_file() {
+    let (fixture, repository) = git_fixture();
+    let cluster = "[cluster.nrt]\nplace = 'Tokyo'\ninventory = { file = '../nrt.json', networks = ['127.0.0.0/8'], max = 5 }\n";
+    fixture.write_file("upstream/zones/clusters.toml", &fixture.clusters_toml(&["sin-1", "sin-2"], cluster));
+    fixture.write_file("upstream/nrt.json", r#"[{"targets": ["127.0.0.5"]}]"#);
+    let good = commit_marker(&fixture, &repository, "one");
+    let server = fixture.start_server();
+    wait_for_commit(&server, &good, "one");
+
+    fs::create_dir(fixture.path("upstream/zones/scripts")).unwrap();
+    for (file, text) in [("nrt.json", r#"[{"targets": ["127.0.0.6"]}]"#), ("zones/scripts/lint.sh", "true\n")]
+    {
+        fixture.write_file(&format!("upstream/{file}"), text);
+        let id = repository.commit_all(file);
+        server.cli_stdout(&["reload"]);
+        wait_for_commit(&server, &id, "one");
+    }
+
+    let (is_success, output) = run_rollback(&server, &["--reason", "a test"]);
+    assert!(is_success, "{output}");
+    assert_eq!(query_commit(&server), good);
+}
+
+#[test]
 fn a_pushed_commit_is_applied_and_a_bad_one_is_rejected_until_a_good_one_follows() {
     let (fixture, repository) = git_fixture();
     let one = commit_marker(&fixture, &repository, "one");
