@@ -23,7 +23,8 @@ use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_
 use crate::cli::analyze::live_notes::LiveNotes;
 use crate::cli::analyze::live_server::LiveServer;
 use crate::cli::analyze::simulation::{
-    FailureSimulator, SimulatedFailure, SimulationBaseline, cluster_of_node, skip_expectations,
+    DEFAULT_PEAK_UTILIZATION, FailureSimulator, SimulatedFailure, SimulationBaseline, cluster_of_node,
+    skip_expectations,
 };
 use crate::cli::analyze::stored_nodes::{add_dynamic_nodes, add_stored_nodes};
 use crate::cli::support::control_client::ControlClient;
@@ -214,8 +215,11 @@ impl DrillArgs {
         self.print_impacts(&impacts, notes.as_ref());
 
         let reports = impacts.iter().map(|(_, impact)| impact).chain(&others);
-        let reasons: BTreeSet<String> =
+        let mut reasons: BTreeSet<String> =
             reports.flat_map(|impact| self.threshold_violations(impact)).collect();
+        if self.fail_if_unanswered && live.is_some() {
+            reasons.extend(describe_current_outage(&simulation, &down, &locations));
+        }
         for reason in &reasons {
             print_stderr_line(format_args!("steerdns: {reason}"));
         }
@@ -286,6 +290,32 @@ impl DrillArgs {
         }
         violations
     }
+}
+
+/// Reports the clients that the server's `current` state has left without a healthy node. No simulated failure counts them,
+/// because they have no answer to lose.
+fn describe_current_outage(
+    current: &SimulationBaseline,
+    down: &[NodeSelector],
+    locations: &LocationTable,
+) -> Option<String> {
+    let healthy = SimulationBaseline::new(&current.snapshot.plan, down);
+    let baseline = ImpactBaseline::new(
+        &healthy.snapshot,
+        locations,
+        &DemandModel::ClusterSize,
+        DEFAULT_PEAK_UTILIZATION,
+    );
+    let unanswered = baseline.compute_score(&current.snapshot).unanswered;
+    if unanswered <= 0.0 {
+        return None;
+    }
+
+    Some(format!(
+        "{:.1}% of clients of the worst-affected service, counted by address, already get no healthy node; use \
+         --offline to assume that all nodes are up",
+        unanswered * 100.0
+    ))
 }
 
 /// Returns the worst of `failures`, if there are any. Also returns those that move the most clients and that cause the highest

@@ -69,6 +69,17 @@ fn live_drill_does_not_fail_over_to_a_cluster_that_is_down() {
 }
 
 #[test]
+fn drill_fails_if_clients_already_get_no_healthy_node() {
+    let (_fixture, server) = start_without_london();
+    let gate = ["drill", "--kill", "lhr", "--fail-if-unanswered"];
+    server.cli_stdout(&gate);
+
+    let failed = server.run_cli(&[&gate[..], &["--down", "sin", "--down", "fra"]].concat());
+    let stderr = String::from_utf8(failed.stderr).unwrap();
+    assert!(failed.status.code() == Some(1) && stderr.contains("already get no healthy node"), "{stderr}");
+}
+
+#[test]
 fn live_diff_and_explain_do_not_fail_over_to_a_cluster_that_is_down() {
     let (fixture, server) = start_without_london();
     let explain = ["explain", "play.live.example.com", "--client", GERMANY, "--down", "fra"];
