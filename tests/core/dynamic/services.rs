@@ -189,6 +189,17 @@ fn a_replaced_address_serves_until_its_successor_has_been_probed() {
 }
 
 #[test]
+fn explain_says_why_partial_ipv6_is_not_served() {
+    let mut zone = server_with_two_names("");
+    zone.update_and_probe("ams", &["add app 60 AAAA 2001:db8:9::1"]);
+
+    let request = ExplainRequest::from_query_string("name=app.k8s.example.com&type=AAAA").unwrap();
+    let sim = &zone.server.sim;
+    let error = request.explain(&sim.snapshot, |_| Err(String::new()), &[], sim.now).unwrap_err();
+    assert!(error.contains("another cluster has no IPv6 address"), "{error}");
+}
+
+#[test]
 fn ipv6_in_only_some_clusters_is_served_only_on_request_or_for_a_cluster_without_ipv4() {
     // The setting, and the number of AAAA records with partial and with complete IPv6.
     for (setting, partial, complete) in [("", 0, 1), ("ipv6 = \"far\"", 1, 1), ("ipv6 = \"off\"", 0, 0)] {

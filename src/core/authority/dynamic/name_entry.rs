@@ -35,7 +35,7 @@ pub struct NameEntry {
     /// The nodes of `steered`, and briefly also those that an update has just replaced.
     pub nodes: Option<Arc<NodeSet>>,
     /// Why the AAAA RRsets of clusters are hidden, if they are. The name still exists.
-    pub(super) hidden_ipv6: Option<UnservedReason>,
+    pub(crate) hidden_ipv6: Option<UnservedReason>,
     /// The number of existing names directly below this one.
     pub(super) child_count: u32,
 }
