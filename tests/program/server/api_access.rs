@@ -99,7 +99,7 @@ fn known_key_of_the_wrong_type_is_rejected() {
     ] {
         assert_eq!(send(method, path, body), 400, "{method} {path} {body}");
     }
-    assert_eq!(send("POST", "/reload", r#"{"last_good": false, "ticket": 7}"#), 200);
+    assert_eq!(send("POST", "/reload", r#"{"last_good": false, "why": null, "ticket": 7}"#), 200);
 }
 
 #[test]

@@ -99,6 +99,9 @@ pub(super) async fn execute_override_with_reason(
 
 /// Overwrites the `who` parameter with the operator's full identity, unless it has the wrong type, which the route then rejects.
 fn build_audit_context(operator: &OperatorAccess, mut params: Map<String, Value>) -> AuditContext {
+    // Many JSON encoders write `null` for an unset field.
+    params.retain(|key, value| key != "why" || !value.is_null());
+
     let actor = operator.actor(params.get("who").and_then(Value::as_str));
     if params.get("who").is_none_or(|who| who.is_string() || who.is_null()) {
         params.insert("who".into(), actor.name.clone().into());
