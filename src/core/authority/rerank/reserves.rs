@@ -84,13 +84,13 @@ impl ReserveTracker {
         }
 
         let mut crowded: Vec<_> = balancer.find_crowded_lists(input, high).collect();
-        // Relief fills other clusters only to the middle watermark.
+        // Relief is slow once the other clusters are above the low watermark.
         let is_overloaded = |id: &ClusterId| {
             let cluster = &summary.clusters[usize::from(id.0)];
             cluster.reported > cluster.capacity
         };
         if snapshot.plan.inventory.ids().any(|id| is_overloaded(&id)) {
-            let busy = balancer.find_crowded_lists(input, config.watermarks.middle());
+            let busy = balancer.find_crowded_lists(input, config.watermarks.low());
             crowded.extend(busy.filter(|list| list.clusters().iter().any(is_overloaded)));
         }
 

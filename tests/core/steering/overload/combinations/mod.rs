@@ -21,8 +21,9 @@ const INCIDENTS: usize = 3;
 const SETTLING_SECS: u32 = 60;
 const CHECKED_SECS: u32 = 60;
 const CHECK_INTERVAL_SECS: u32 = 6;
-/// A rule's clients return to an idle cluster, and uneven nodes hide an overload (three times).
-const PAST_FAILURES: [u64; 4] = [166, 196, 198, 256];
+/// A rule's clients return to an idle cluster, uneven nodes hide an overload (three times), and busy neighbors
+/// relieve a cluster too slowly.
+const PAST_FAILURES: [u64; 5] = [166, 196, 198, 256, 920];
 
 #[derive(Clone, Copy, Debug)]
 enum Incident {
