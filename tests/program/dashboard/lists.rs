@@ -331,3 +331,17 @@ fn search_finds_a_cluster_by_its_city() {
     assert_eq!(listed(&render(&status, "q=singap"), "cluster"), ["sin"]);
     assert_eq!(listed(&render(&status, "q=Frankfurt"), "cluster"), ["fra"]);
 }
+
+#[test]
+fn override_of_one_role_can_be_cleared_from_the_row_of_its_site() {
+    let part = |name: &str| json!({ "cluster": name, "site": "lhr", "targets": [target_json("a", "up")] });
+    let status = parse_status(json!({
+        "clusters": [part("lhr-edge"), part("lhr-ingest")],
+        "overrides": [{ "target": "lhr-ingest", "verdict": "drain", "why": "disk" }],
+    }));
+    let data = DashboardData { status, has_operate_token: true, ..empty_view() };
+
+    let page = render_dashboard(&data).into_string();
+    let site = row(&page, "cluster-lhr");
+    assert!(site.contains("action=clear&amp;target=lhr-ingest&amp;at=now"), "{site}");
+}

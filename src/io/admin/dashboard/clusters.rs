@@ -247,16 +247,31 @@ fn render_row_state(row: &ClusterRow) -> Html {
 /// In a site, each note starts with a link to its part.
 fn collect_row_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
     let mut notes = Vec::new();
-    for part in &row.parts {
+    for &part in &row.parts {
         let found = row.found_nodes.iter().find(|(cluster, _)| cluster.cluster == part.cluster);
-        for note in collect_notes(data, part, found.map_or_default(|(_, nodes)| nodes.as_slice())) {
-            notes.push(html! {
-                @if row.parts.len() > 1 { a href=(data.params.cluster_url(&part.cluster)) { (part.cluster) } ": " }
-                (note)
-            });
+        let mut part_notes = collect_notes(data, part, found.map_or_default(|(_, nodes)| nodes.as_slice()));
+        if row.parts.len() == 1 {
+            return part_notes;
+        }
+
+        part_notes.extend(render_role_override(data, part));
+        for note in part_notes {
+            notes.push(
+                html! { a href=(data.params.cluster_url(&part.cluster)) { (part.cluster) } ": " (note) },
+            );
         }
     }
     notes
+}
+
+/// Renders the override of one role with its own Clear, because that of the site's row does not end it.
+fn render_role_override(data: &DashboardData, part: &ClusterStatus) -> Option<Html> {
+    let entry = data.status.overrides.iter().find(|entry| *entry.target == *part.cluster)?;
+    Some(html! {
+        @if entry.begins_in_s.is_some() { "scheduled " }
+        (entry.verdict) " override (" (render_message(&entry.why)) ") "
+        (actions::render_override_actions(data, entry))
+    })
 }
 
 /// Returns the notes below a cluster's row: the nodes that the search found or else those with problems,
