@@ -345,3 +345,21 @@ fn override_of_one_role_can_be_cleared_from_the_row_of_its_site() {
     let site = row(&page, "cluster-lhr");
     assert!(site.contains("action=clear&amp;target=lhr-ingest&amp;at=now"), "{site}");
 }
+
+#[test]
+fn site_with_a_failed_role_shows_the_share_that_it_still_serves() {
+    let status = json!({ "clusters": [
+        {
+            "cluster": "lhr-edge", "site": "lhr", "targets": [target_json("a", "up")],
+            "share": { "fraction": 0.46, "of": "queries" },
+        },
+        {
+            "cluster": "lhr-ingest", "site": "lhr", "targets": [target_json("a", "down")],
+            "failover": { "before": { "fraction": 0.12, "of": "queries" }, "to_of": "queries", "to": [] },
+        },
+    ] });
+
+    let page = render(&status, "");
+    let site = row(&page, "cluster-lhr");
+    assert!(site.contains("class=\"share\">46% ") && site.contains(">lhr-ingest</a>: had 12% "), "{site}");
+}

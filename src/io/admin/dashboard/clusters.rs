@@ -221,7 +221,7 @@ pub(super) fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) ->
                         td.health { (render_row_state(row)) }
                         td.region { (row.parts[0].region.as_deref().unwrap_or_default()) }
                         td.count { (in_rotation) " of " (format_count(total as u64, "node", "nodes")) }
-                        td.share { (render_share(&row.parts)) }
+                        td.share { (render_row_share(row)) }
                         @for column in &columns { (column.render_cell(index)) }
                     }
                     @if !notes.is_empty() {
@@ -244,6 +244,13 @@ fn render_row_state(row: &ClusterRow) -> Html {
     }
 }
 
+/// A site that still serves some roles shows their share. Its notes have the earlier share of the others.
+fn render_row_share(row: &ClusterRow) -> Html {
+    let mut serving = row.parts.clone();
+    serving.retain(|part| part.failover.is_none() && part.share.is_some());
+    if serving.is_empty() { render_share(&row.parts) } else { render_share(&serving) }
+}
+
 /// In a site, each note starts with a link to its part.
 fn collect_row_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
     let mut notes = Vec::new();
@@ -254,6 +261,9 @@ fn collect_row_notes(data: &DashboardData, row: &ClusterRow) -> Vec<Html> {
             return part_notes;
         }
 
+        if part.failover.is_some() {
+            part_notes.push(render_share(&[part]));
+        }
         part_notes.extend(render_role_override(data, part));
         for note in part_notes {
             notes.push(
