@@ -363,3 +363,11 @@ fn site_with_a_failed_role_shows_the_share_that_it_still_serves() {
     let site = row(&page, "cluster-lhr");
     assert!(site.contains("class=\"share\">46% ") && site.contains(">lhr-ingest</a>: had 12% "), "{site}");
 }
+
+#[test]
+fn legend_of_healthy_nodes_counts_a_machine_with_several_roles_once() {
+    let part = |name: &str, verdict: &str| json!({ "cluster": name, "site": "lhr", "targets": [target_json("a", "up"), target_json("b", verdict)] });
+    let page = render(&json!({ "clusters": [part("lhr-edge", "up"), part("lhr-ingest", "down")] }), "");
+    let graph = text_between(&page, "id=\"graph-nodes\"", "</ul>");
+    assert_eq!(text_between(graph, "<b>", "</b>"), "1", "{graph}");
+}

@@ -162,15 +162,25 @@ fn build_nodes_chart<'c>(
     total: &[Option<u32>],
     clusters: impl IntoIterator<Item = &'c ClusterStatus>,
 ) -> ChartSpec {
-    let nodes = clusters.into_iter().flat_map(|cluster| &cluster.nodes);
-    let healthy_now = nodes
-        .filter(|node| matches!(node.state, DisplayState::Up | DisplayState::HeldUp | DisplayState::Suspect));
-    let current = Some(healthy_now.count() as f64);
+    let current = Some(count_healthy_machines(clusters) as f64);
     let layers = vec![
         ChartLayer { current, ..new_layer("healthy", "graph-good", ChartShape::Area, healthy) },
         new_layer("total", "graph-ink", ChartShape::Line, total),
     ];
     ChartSpec { quantity: ChartQuantity::NodeCount, ..new_chart("graph-nodes", "Healthy nodes", layers) }
+}
+
+/// As in the recorded series, a machine counts once, and only if it is healthy in every role that a service uses.
+fn count_healthy_machines<'c>(clusters: impl IntoIterator<Item = &'c ClusterStatus>) -> usize {
+    let mut machines: HashMap<(&str, &str), bool> = HashMap::new();
+    for cluster in clusters {
+        for node in cluster.nodes.iter().filter(|node| node.state != DisplayState::Unused) {
+            let is_healthy =
+                matches!(node.state, DisplayState::Up | DisplayState::HeldUp | DisplayState::Suspect);
+            *machines.entry((cluster.site_key(), &*node.node)).or_insert(true) &= is_healthy;
+        }
+    }
+    machines.into_values().filter(|is_healthy| *is_healthy).count()
 }
 
 fn build_latency_chart(probe_ms: &[Option<f32>]) -> ChartSpec {
