@@ -371,3 +371,14 @@ fn legend_of_healthy_nodes_counts_a_machine_with_several_roles_once() {
     let graph = text_between(&page, "id=\"graph-nodes\"", "</ul>");
     assert_eq!(text_between(graph, "<b>", "</b>"), "1", "{graph}");
 }
+
+#[test]
+fn differences_that_are_still_propagating_are_not_named_at_the_top() {
+    let servers = json!([
+        { "server": "ns1", "heard": true },
+        { "server": "ns2", "heard": true, "differs": ["records", "verdicts"] },
+    ]);
+    let page = render(&json!({ "fleet": { "servers": servers } }), "");
+    assert!(!text_between(&page, "Reachable nameservers", "</div>").contains("ns2"));
+    assert!(text_between(&page, "<section id=\"fleet\"", "</section>").contains("different dynamic records"));
+}

@@ -7,6 +7,9 @@ use super::{render_heading, render_state};
 use steerdns_core::observability::alert::condition::git_sync::short_commit_id;
 use steerdns_core::observability::status::{FleetStatus, NameserverStatus};
 
+/// These differ briefly whenever they change, which is not a fault. An alert reports a difference that lasts.
+const TRANSIENT_ASPECTS: [&str; 2] = ["verdicts", "records"];
+
 /// Unreachable nameservers come first.
 pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
     let mut servers: Vec<(usize, &NameserverStatus)> = fleet.servers.iter().enumerate().collect();
@@ -23,7 +26,7 @@ pub(super) fn render_fleet(fleet: &FleetStatus) -> Html {
             table.rows {
                 thead { tr { th scope="col" { "Nameserver" } th scope="col" { "State" } @if has_regions { th.region scope="col" { "Probe region" } } th scope="col" { "Version" } th scope="col" { "Synchronization" } } }
                 @for (index, server) in servers {
-                    @let differences = list_differences(server);
+                    @let differences = list_differences(server, &[]);
                     tbody.is-down[!server.heard] { tr {
                         th scope="row" { (server.server) }
                         td.health {
@@ -54,7 +57,7 @@ pub(super) fn describe_faulty_nameservers(fleet: &FleetStatus) -> Vec<String> {
     let mut phrases: Vec<String> =
         unreachable.map(|server| format!("{}: unreachable", server.server)).collect();
     for server in fleet.servers.iter().filter(|server| server.heard) {
-        let differences = list_differences(server);
+        let differences = list_differences(server, &TRANSIENT_ASPECTS);
         if fleet.servers.len() > 1 && !differences.is_empty() {
             phrases.push(format!("{}: {}", server.server, differences.join(", ")));
         }
@@ -62,13 +65,13 @@ pub(super) fn describe_faulty_nameservers(fleet: &FleetStatus) -> Vec<String> {
     phrases
 }
 
-/// Returns a phrase for each way in which `server` differs from the rest of the fleet.
-fn list_differences(server: &NameserverStatus) -> Vec<String> {
+/// Returns a phrase for each way in which `server` differs from the rest of the fleet, except the `ignored` aspects.
+fn list_differences(server: &NameserverStatus, ignored: &[&str]) -> Vec<String> {
     let mut differences = Vec::new();
     if server.lacks > 0 {
         differences.push(format!("behind by {}", format_count(server.lacks, "change", "changes")));
     }
-    for aspect in &server.differs {
+    for aspect in server.differs.iter().filter(|aspect| !ignored.contains(&aspect.as_str())) {
         differences.push(format!("different {}", FleetStatus::difference_label(aspect)));
     }
     if server.local_overrides > 0 {
