@@ -88,8 +88,8 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
                 dt { "Load" }
                 dd {
                     (render_load(utilization))
-                    @if let Some(notices) = render_load_notices(cluster) { p { (notices) } }
                     @if let Some((node, load)) = fullest { p { "Fullest node: " (node) ", " (format_percent(load)) " used" } }
+                    @if let Some(notices) = render_load_notices(cluster) { p { (notices) } }
                     @if let Some(destinations) = render_shed_destinations(cluster, usize::MAX, params) { p { (destinations) } }
                 }
             }
