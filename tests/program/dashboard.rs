@@ -198,6 +198,21 @@ fn untrusted_text_is_html_escaped() {
 }
 
 #[test]
+fn query_lookup_mentions_a_hold_down() {
+    let node = ExplainedNode {
+        verdict: "down",
+        cause: "status: 503".into(),
+        held_down_s: Some(12),
+        ..Default::default()
+    };
+    let cluster = ExplainedCluster { nodes: vec![node], ..Default::default() };
+    let explanation = AnswerExplanation { list: vec![cluster], ..Default::default() };
+
+    let data = DashboardData { explanation: Some(Ok(explanation)), ..empty_view() };
+    assert!(render_dashboard(&data).into_string().contains("hold-down ends in 12 s"));
+}
+
+#[test]
 fn full_node_is_named_but_stays_healthy() {
     let mut target = target_json("sin-1", "up");
     target["full"] = true.into();

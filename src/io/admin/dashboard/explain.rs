@@ -2,7 +2,7 @@
 
 use maud::{Html, html};
 
-use super::format::{format_percent, render_command, render_message, strip_trailing_dot};
+use super::format::{format_duration, format_percent, render_command, render_message, strip_trailing_dot};
 use super::{DashboardParams, MAX_LISTED_SERVICES, render_heading, render_state};
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
 use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
@@ -164,6 +164,7 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
                         br; span.small {
                             (node.node) " " code { (node.address) } " " (node.format_status())
                             @if !node.cause.is_empty() { ", " q { (render_message(&node.format_cause())) } }
+                            @if let Some(remaining_secs) = node.held_down_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                             @if node.is_full { ", " (FULL_NODE_NOTICE) }
                             @if let Some(share) = node.slow_start_share { ", in slow start, gets " (format_percent(share)) " of its clients" }
                             @if let Some(pinned) = non_empty(&node.pinned) { ", override " (render_message(pinned)) }
