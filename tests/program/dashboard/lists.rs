@@ -382,3 +382,16 @@ fn differences_that_are_still_propagating_are_not_named_at_the_top() {
     assert!(!text_between(&page, "Reachable nameservers", "</div>").contains("ns2"));
     assert!(text_between(&page, "<section id=\"fleet\"", "</section>").contains("different dynamic records"));
 }
+
+#[test]
+fn site_shows_the_reported_load_of_one_role_instead_of_the_estimate_for_another() {
+    let estimate = json!({ "assigned": 60.0, "capacity": 100.0, "known": false });
+    let status = json!({ "clusters": [
+        { "cluster": "lhr-edge", "site": "lhr", "targets": [target_json("a", "up")], "reported_load": 0.17 },
+        { "cluster": "lhr-ingest", "site": "lhr", "targets": [target_json("a", "up")], "load": estimate },
+    ] });
+
+    let page = render(&status, "");
+    let site = row(&page, "cluster-lhr");
+    assert!(site.contains("17% used") && !site.contains("estimated"), "{site}");
+}

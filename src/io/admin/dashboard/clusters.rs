@@ -86,11 +86,14 @@ impl<'s> ClusterRow<'s> {
         serving.filter_map(|part| part.share).fold(self.lost_share(), |sum, share| sum + share.fraction)
     }
 
-    /// Returns the part with the highest load, if any has one.
+    /// Returns the part with the highest load, if any has one. An estimate never hides a report.
     fn fullest_part(&self) -> Option<(&'s ClusterStatus, ClusterUtilization)> {
         let loads =
             self.parts.iter().filter_map(|part| Some((*part, ClusterUtilization::from_cluster(part)?)));
-        loads.max_by(|a, b| a.1.fraction().total_cmp(&b.1.fraction()))
+        let is_reported = |load| matches!(load, ClusterUtilization::Reported(_));
+        loads.max_by(|(_, a), (_, b)| {
+            is_reported(*a).cmp(&is_reported(*b)).then(a.fraction().total_cmp(&b.fraction()))
+        })
     }
 
     fn load(&self) -> f64 {

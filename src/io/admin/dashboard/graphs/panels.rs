@@ -67,12 +67,16 @@ pub(super) fn build_cluster_charts(data: &DashboardData, name: &str) -> (ChartSp
     (new_chart("graph-answers", "Answers per second", vec![layer]), others)
 }
 
-/// Returns the graph of the clusters with the highest peaks of load, or `None` if no load was reported.
+/// Returns the graph of the clusters with the highest peak and current loads, or `None` if no load was reported.
 pub(super) fn build_server_load_chart(data: &DashboardData) -> Option<ChartSpec> {
     let reporting =
         data.recorded.series.clusters.iter().filter(|series| series.load.iter().any(Option::is_some));
-    let mut ranked: Vec<(f32, &ClusterSeries)> =
-        reporting.map(|series| (find_peak(&series.load), series)).collect();
+    let mut ranked: Vec<(f32, &ClusterSeries)> = Vec::new();
+    for series in reporting {
+        // The last step may have no sample yet.
+        let current = find_peak(&series.load[series.load.len().saturating_sub(2)..]);
+        ranked.push((find_peak(&series.load) + current, series));
+    }
     if ranked.is_empty() {
         return None;
     }
