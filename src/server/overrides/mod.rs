@@ -439,9 +439,12 @@ fn describe_shortfalls(
                 format!("{count} nodes and {weight_percent}% of its weight")
             }
         };
+        let balance = before.rank_adjustments.cluster_balances.get(usize::from(id.0));
+        let limit =
+            if balance.is_some_and(|balance| balance.is_load_known) { " as far as they fit" } else { "" };
         let _ = write!(
             warnings,
-            "\n{key} falls below `min_nodes` ({min_nodes}), so its clients move to other clusters"
+            "\n{key} falls below `min_nodes` ({min_nodes}), so its clients move to other clusters{limit}"
         );
     }
     let format_group = |group: &ServiceGroup| {

@@ -76,7 +76,13 @@ impl ImpactReport {
         }
 
         if self.moved <= 0.0 {
-            return "no clients move to another cluster".into();
+            let is_rebalanced = self.clusters.iter().any(|cluster| {
+                let relief =
+                    cluster.full_at_once.zip(cluster.full_after).map(|(at_once, after)| at_once - after);
+                relief >= Some(VISIBLE_SHARE_MIN)
+            });
+            let caveat = if is_rebalanced { " until load balancing moves them" } else { "" };
+            return format!("no clients move to another cluster{caveat}");
         }
         let weighted = self.format_weighted(self.moved, |impact| impact.moved);
         format!("{} of clients{weighted} move to another cluster", format_percent(self.moved))

@@ -266,6 +266,9 @@ impl ClusterStatus {
         let are_all_healthy = counts.in_rotation == counts.total && self.count_partly_down_nodes() == 0;
         for reason in &bypass.reasons {
             let cause = match reason {
+                DisplacementReason::Short if self.load.as_ref().is_some_and(|load| load.known) => {
+                    "below min_nodes, as far as they fit elsewhere"
+                }
                 DisplacementReason::Short => "below min_nodes",
                 DisplacementReason::Failing => "most probes fail",
                 DisplacementReason::HeldBack => "awaiting manual failback",
