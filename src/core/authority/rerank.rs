@@ -314,6 +314,7 @@ impl Reranker {
     ) -> Option<(BalanceSummary, SecondChoicesByList)> {
         let plan = &*self.plan;
         let balancer = self.balancer.as_mut()?;
+        let watermarks = plan.balance?.watermarks;
 
         self.open_slots = snapshot
             .pools
@@ -328,7 +329,7 @@ impl Reranker {
             let total_load = reports.as_ref().map(ClusterReports::total_load);
             let capacity = ClusterCapacity::new(availability.nominal_capacity?, open, total_load)?
                 .with_available_fraction(availability.share)
-                .with_node_load(reports.as_ref().map(ClusterReports::node_load));
+                .with_node_load(reports.as_ref().map(|reports| reports.node_load(watermarks)));
             clusters.push(if cluster.is_elastic && reports.is_none() {
                 capacity.into_elastic()
             } else {

@@ -11,13 +11,9 @@ use crate::health::quality::{MAX_LOAD_AGE, ReportedLoad};
 use crate::health::target::TargetKey;
 use crate::health::verdict::Verdict;
 use crate::steering::balance::input::{UTILIZATION_MAX, UtilizationReport};
-use crate::steering::balance::settings::BalanceConfig;
+use crate::steering::balance::settings::{BalanceConfig, LoadWatermarks};
 use crate::steering::rerank::NodeLoadSource;
 use crate::topology::cluster::Cluster;
-
-/// A node's load confirms one that is up to this many times as high. Otherwise a cluster of uneven nodes could stay above its
-/// capacity, and seem to be below the high watermark.
-const CONFIRMED_RATIO: f64 = 1.25;
 
 /// The current reports of all nodes, by cluster and node key. A node's load is the highest among the latest reports
 /// of its [sources](ReportedLoad).
@@ -190,16 +186,22 @@ impl ClusterReports {
 
     /// Returns the load of the node that a new client can expect to get.
     ///
-    /// A load above 100% counts only as far as a second node [confirms](CONFIRMED_RATIO) it, because one node may use a wrong unit. The
+    /// A load above 100% counts only as far as a second node confirms it, because one node may use a wrong unit. The
     /// age ignores the oldest quarter of the reports, because a saturated link loses some.
-    pub(super) fn node_load(&self) -> UtilizationReport {
+    pub(super) fn node_load(&self, watermarks: LoadWatermarks) -> UtilizationReport {
         let mut loads: Vec<f64> = self.0.iter().map(|node| node.report.utilization).collect();
         loads.sort_by(|a, b| b.total_cmp(a));
-        let ceiling = loads.get(1).map_or(UTILIZATION_MAX, |second| (CONFIRMED_RATIO * second).max(1.0));
+        let ceiling = loads.get(1).map_or(UTILIZATION_MAX, |second| second.max(1.0));
         let used: f64 =
             self.0.iter().map(|node| node.report.utilization.min(ceiling) * node.available_weight).sum();
         // Rounding must not put the mean of equal loads below a watermark that they reach.
-        let utilization = (used / self.available_weight()).clamp(loads[loads.len() - 1], ceiling);
+        let lowest = loads[loads.len() - 1];
+        let mut utilization = (used / self.available_weight()).clamp(lowest, ceiling);
+
+        // Such busy nodes no longer take the clients of an overloaded one, so only other clusters can.
+        if loads[0] > 1.0 && lowest >= watermarks.middle() {
+            utilization = utilization.max(watermarks.high());
+        }
 
         let mut ages: Vec<Duration> = self.0.iter().map(|node| node.report.age).collect();
         ages.sort_by(|a, b| b.cmp(a));

@@ -17,6 +17,15 @@ pub(super) enum RuledSlots {
     Leave,
 }
 
+/// The slots of a cluster that may leave it without overruling a rule.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum UnruledSlots {
+    None,
+    /// They have left, but their clients may still be connected.
+    Moved,
+    Present,
+}
+
 /// The result is indexed by cluster, like `trends`.
 pub(super) fn classify_ruled_slots(
     input: &BalanceInput<'_>,
@@ -24,38 +33,52 @@ pub(super) fn classify_ruled_slots(
     trends: &[LoadTrend],
     state: &StepState,
 ) -> Vec<RuledSlots> {
-    let mut has_unruled_slots = vec![false; input.clusters().len()];
-    if input.lists().iter().any(WeightedList::has_tiers) {
-        // Any cluster of a list may be an additional address of its answers.
-        for id in input.lists().iter().filter(|list| list.is_spread()).flat_map(WeightedList::clusters) {
-            has_unruled_slots[usize::from(id.0)] = true;
-        }
-
-        for group in state.groups.iter().filter(|group| group.slot_demand > 0.0) {
-            for rank in [group.first_open_rank, group.rank] {
-                let cluster = input.lists()[group.list as usize].cluster_at(rank);
-                has_unruled_slots[cluster] =
-                    has_unruled_slots[cluster] || has_alternative_in_tier(input, group, rank);
-            }
-        }
-    }
-
     let mut classes = Vec::new();
-    for ((cluster, trend), has_unruled_slots) in input.clusters().iter().zip(trends).zip(has_unruled_slots) {
+    for ((cluster, trend), unruled) in
+        input.clusters().iter().zip(trends).zip(find_unruled_slots(input, state))
+    {
         // A cluster whose reports have stopped keeps shedding by its estimate.
         let report = cluster.node_load(config.report_expiry);
         classes.push(match report {
             None => RuledSlots::Leave,
-            Some(report) if !has_unruled_slots && report.utilization >= config.watermarks.high() => {
+            Some(report)
+                if unruled == UnruledSlots::None && report.utilization >= config.watermarks.high() =>
+            {
                 RuledSlots::Leave
             }
             // The other slots may have no clients, so waiting would let a surge of the rule's clients grow.
             Some(report) if report.utilization >= 1.0 && trend.is_growing() => RuledSlots::Leave,
-            Some(_) if trend.is_stuck(cluster, config) => RuledSlots::LeaveLast,
-            Some(_) => RuledSlots::Stay,
+            Some(_) if !trend.is_stuck(cluster, config) => RuledSlots::Stay,
+            Some(_) if unruled == UnruledSlots::Present => RuledSlots::LeaveLast,
+            Some(_) => RuledSlots::Leave,
         });
     }
     classes
+}
+
+/// The result is indexed by cluster. It does not matter unless some list has a rule.
+fn find_unruled_slots(input: &BalanceInput<'_>, state: &StepState) -> Vec<UnruledSlots> {
+    let mut unruled = vec![UnruledSlots::None; input.clusters().len()];
+    if !input.lists().iter().any(WeightedList::has_tiers) {
+        return unruled;
+    }
+
+    // Any cluster of a list may be an additional address of its answers.
+    for id in input.lists().iter().filter(|list| list.is_spread()).flat_map(WeightedList::clusters) {
+        unruled[usize::from(id.0)] = UnruledSlots::Present;
+    }
+
+    for group in state.groups.iter().filter(|group| group.slot_demand > 0.0) {
+        for (rank, kind) in
+            [(group.rank, UnruledSlots::Present), (group.first_open_rank, UnruledSlots::Moved)]
+        {
+            let cluster = input.lists()[group.list as usize].cluster_at(rank);
+            if unruled[cluster] < kind && has_alternative_in_tier(input, group, rank) {
+                unruled[cluster] = kind;
+            }
+        }
+    }
+    unruled
 }
 
 /// Returns whether the group is accepted by a cluster that no rule ranks below the one at `current_rank`.

@@ -78,6 +78,23 @@ fn predictions_start_from_an_open_reserve_and_include_one_that_will_open() {
 }
 
 #[test]
+fn one_overloaded_node_moves_clients_only_if_the_other_cannot_take_them() {
+    for (other_load, is_relieved) in [(0.85, false), (0.89, true)] {
+        let mut sim = start_all_up(&config_with_sin_nodes("capacity = 100", 2));
+        let mut reranker = Reranker::default();
+        for _ in 0..90 {
+            let mut measurements = measure(&sim, [other_load, 0.1, 0.1, 0.1]);
+            measurements.loads[0].used = 4.2;
+            rerank_once(&mut sim, &mut reranker, &measurements);
+        }
+
+        let counts = count_by_cluster(&sim, 11);
+        let staying = f64::from(counts["sin"]) / f64::from(counts.values().sum::<u32>());
+        assert_eq!(staying < 0.5, is_relieved, "{staying} at {other_load}");
+    }
+}
+
+#[test]
 fn manual_failback_holds_during_an_overload() {
     let (mut sim, mut reranker) = lose_a_node("failback = 'manual'\n", 0.9);
     assert!(!count_by_cluster(&sim, 11).contains_key("sin"));

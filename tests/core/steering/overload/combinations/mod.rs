@@ -141,6 +141,12 @@ impl Platform {
             audience.choices.iter().flatten().for_each(|id| *counts.entry(id.0).or_default() += 1);
             print!("  {:.0}: {counts:?}", audience.viewers);
         }
+
+        print!("\n  nodes");
+        for (index, node) in self.nodes.iter().enumerate() {
+            print!(" {:.0}%", 100.0 * self.viewers_on(index) / node.capacity);
+        }
+
         let adjustments = &self.sim.snapshot.rank_adjustments;
         let planned = adjustments
             .cluster_balances
