@@ -156,11 +156,23 @@ impl FailureSimulator<'_> {
     /// Returns the impact on clients if all nodes that `kill` selects fail together, after load is
     /// rebalanced.
     pub(crate) fn compute_impact(&self, kill: &[NodeSelector]) -> ImpactReport {
+        self.compute_impact_with(kill, SimulatedBalancer::rebalance_snapshot)
+    }
+
+    /// Like [`Self::compute_impact`], but faster. The loads are final only if an overload remains.
+    pub(crate) fn screen_failure(&self, target: &NodeSelector) -> ImpactReport {
+        self.compute_impact_with(std::slice::from_ref(target), SimulatedBalancer::relieve_snapshot)
+    }
+
+    fn compute_impact_with(
+        &self,
+        kill: &[NodeSelector],
+        rebalance: fn(&SimulatedBalancer, &ImpactBaseline<'_>, &Snapshot) -> Snapshot,
+    ) -> ImpactReport {
         let SimulationBaseline { snapshot: before, down, now, .. } = self.baseline;
         let mut after = self.snapshot_after_failure(kill);
         let equilibrium = self.equilibrium.get_or_init(|| SimulatedBalancer::new(self.stage, before, *now));
-        let rebalanced =
-            equilibrium.as_ref().map(|equilibrium| equilibrium.rebalance_snapshot(self.stage, &after));
+        let rebalanced = equilibrium.as_ref().map(|equilibrium| rebalance(equilibrium, self.stage, &after));
         if let Some(rebalanced) = &rebalanced {
             after.assume_reserves_of(rebalanced);
         }

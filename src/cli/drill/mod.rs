@@ -334,10 +334,10 @@ fn simulate_extremes(
         candidates.push(most_moved.clone());
     }
     let reports: Vec<ImpactReport> =
-        candidates.iter().map(|target| simulator.compute_impact(std::slice::from_ref(target))).collect();
+        candidates.iter().map(|target| simulator.screen_failure(target)).collect();
 
     // Among equal failures, the first one that `FailureDomain::selectors` lists counts.
-    let worst = reports.iter().rev().max_by(|a, b| a.cmp_severity(b))?;
+    let (worst_target, worst) = candidates.iter().zip(&reports).rev().max_by(|a, b| a.1.cmp_severity(b.1))?;
     let most_moved = candidates.iter().position(|target| *target == most_moved).map(|index| &reports[index]);
     let fullest = reports.iter().rev().max_by(|a, b| a.score().overload.total_cmp(&b.score().overload));
 
@@ -347,7 +347,13 @@ fn simulate_extremes(
             extremes.push(report.clone());
         }
     }
-    Some((worst.clone(), extremes))
+
+    let worst = if worst.has_overload() {
+        worst.clone()
+    } else {
+        simulator.compute_impact(std::slice::from_ref(worst_target))
+    };
+    Some((worst, extremes))
 }
 
 /// Returns the failures that can be the worst after load balancing, which changes a failure's rank only by relieving its
@@ -377,9 +383,7 @@ fn find_remaining_overload(
     });
 
     let unchecked = failures.iter().filter(|failure| !checked.contains(&failure.target));
-    unchecked
-        .map(|failure| simulator.compute_impact(std::slice::from_ref(&failure.target)))
-        .find(ImpactReport::has_overload)
+    unchecked.map(|failure| simulator.screen_failure(&failure.target)).find(ImpactReport::has_overload)
 }
 
 /// Returns the figure that --fail-if-moved limits.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::client_weights::{ClientShare, ClientWeights};
-use crate::authority::plan::ServiceRoute;
+use crate::authority::plan::{RouteRole, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::authority::snapshot::after_cname::{RouteClients, slot_mapping};
 use crate::authority::snapshot::view::ServiceView;
@@ -101,7 +101,7 @@ pub(super) fn assign_slot(
     (ClientAssignment::from_choice(choice), choice.ok())
 }
 
-/// Assigns the slots of ranked lists to clusters. Chooses only once per list if all slots must agree.
+/// Assigns the slots of ranked lists to clusters. Chooses only once for consecutive slots that must agree.
 pub(super) struct SlotAssigner<'s> {
     service: ServiceView<'s>,
     /// See [`ServiceView::has_uniform_pools`].
@@ -125,12 +125,17 @@ impl<'s> SlotAssigner<'s> {
         mut visit: impl FnMut(u8, ClientAssignment, Option<ClusterChoice>),
     ) {
         let ServiceView { snapshot, route, .. } = self.service;
-        let is_uniform =
-            self.is_uniform && snapshot.rank_adjustments.reranked_list(route.group, list_index).is_none();
+        let reranked = snapshot.rank_adjustments.reranked_list(route.group, list_index);
+        let start_ranks = reranked.and_then(|reranked| reranked.start_ranks.as_deref());
+        // Second choices differ among slots that start at the same rank.
+        let follows_start_rank = self.is_uniform && (reranked.is_none() || route.role != RouteRole::Backup);
+
         let mut cached = None;
         for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
-            let choose = || assign_slot(self.service, (list, list_index), slot);
-            let (assignment, choice) = if is_uniform { *cached.get_or_insert_with(choose) } else { choose() };
+            let rank = start_ranks.map_or(0, |ranks| ranks[usize::from(slot)]);
+            cached.take_if(|(cached_rank, _)| !follows_start_rank || *cached_rank != rank);
+            let (_, (assignment, choice)) =
+                *cached.get_or_insert_with(|| (rank, assign_slot(self.service, (list, list_index), slot)));
             visit(slot, assignment, choice);
         }
     }

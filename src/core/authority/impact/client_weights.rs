@@ -1,7 +1,7 @@
 //! Computes the share of clients in each ranked list and slot of a map.
 
 use super::client_ranges::{ClassClients, ClientRanges};
-use crate::steering::address_weights::{count_clients, for_each_list_range, last_key_in_prefix};
+use crate::steering::address_weights::{count_clients, last_key_in_prefix};
 use crate::steering::compile::PolicyMap;
 use crate::steering::shares::bucket_fraction;
 use crate::steering::slots::{
@@ -114,35 +114,45 @@ impl SlotCounter<'_> {
             return [total / f64::from(SLOTS); SLOTS as usize];
         }
 
-        let ranges: Vec<_> = classes.iter().flat_map(|class| &class.ranges).copied().collect();
         let mut counts = [0.0; SLOTS as usize];
-        for_each_list_range(self.policy_map, self.family, &ranges, |_, mut first, last| {
-            let prefix_len = self.hashed_prefix_len(first);
+        for &(mut first, last) in classes.iter().flat_map(|class| &class.ranges) {
             loop {
-                let end = last_key_in_prefix(first, prefix_len).min(last);
-                let node_slot = match self.family {
-                    IpFamily::V4 => node_slot_v4((first >> 32) as u32, prefix_len),
-                    IpFamily::V6 => node_slot_v6(first, prefix_len),
-                };
-                counts[usize::from(slot_of(node_slot))] += count_clients(self.family, first, end);
+                let (prefix_len, valid_until) = self.find_hashed_prefix_len(first);
+                let end = valid_until.min(last);
+                self.count_networks(first, end, prefix_len, &mut counts);
                 if end == last {
                     break;
                 }
                 first = end + 1;
             }
-        });
+        }
         counts
     }
 
-    /// Returns the length of the network around `key` whose clients share a slot.
-    fn hashed_prefix_len(&self, key: u64) -> u8 {
-        match (self.slot_source, self.family) {
-            (SlotSource::ResolverAddress, _) => self.min_prefix_len(),
-            (SlotSource::ClientSubnet, IpFamily::V4) => {
-                self.policy_map.lookup_v4((key >> 32) as u32).scope_len
+    fn count_networks(&self, mut first: u64, last: u64, prefix_len: u8, counts: &mut [f64; SLOTS as usize]) {
+        loop {
+            let end = last_key_in_prefix(first, prefix_len).min(last);
+            let node_slot = match self.family {
+                IpFamily::V4 => node_slot_v4((first >> 32) as u32, prefix_len),
+                IpFamily::V6 => node_slot_v6(first, prefix_len),
+            };
+            counts[usize::from(slot_of(node_slot))] += count_clients(self.family, first, end);
+            if end == last {
+                break;
             }
-            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.lookup_v6(key).scope_len,
+            first = end + 1;
         }
+    }
+
+    /// Returns the length of the network around `key` whose clients share a slot, and a later key up to which that
+    /// length stays the same.
+    fn find_hashed_prefix_len(&self, key: u64) -> (u8, u64) {
+        let entry = match (self.slot_source, self.family) {
+            (SlotSource::ResolverAddress, _) => return (self.min_prefix_len(), u64::MAX),
+            (SlotSource::ClientSubnet, IpFamily::V4) => self.policy_map.lookup_v4((key >> 32) as u32),
+            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.lookup_v6(key),
+        };
+        (entry.scope_len, last_key_in_prefix(key, entry.prefix_len))
     }
 
     fn min_prefix_len(&self) -> u8 {

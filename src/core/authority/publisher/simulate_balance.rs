@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Publisher;
+use crate::authority::capacity::capacity_in_rotation;
 use crate::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use crate::authority::plan::Plan;
 use crate::authority::rerank::{RerankMeasurements, Reranker};
@@ -123,21 +124,35 @@ impl SimulatedBalancer {
             cluster_loads: baseline.cluster_loads(before),
             now,
         };
-        balancer.run_to_convergence(baseline, before, 0);
+        balancer.run_steps(baseline, before, 0, None);
         Some(balancer)
     }
 
     /// `after` must have the same configuration.
     pub fn rebalance_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
-        self.clone().run_to_convergence(baseline, after, SHORT_STEPS_MAX)
+        self.clone().run_steps(baseline, after, SHORT_STEPS_MAX, None)
     }
 
-    /// Steps the balancer until no more clients move, up to a step limit.
-    fn run_to_convergence(
+    /// Like [`Self::rebalance_snapshot`], but stops as soon as no cluster is above its capacity. That takes a fraction of the
+    /// steps, and clients move only to spare capacity afterward.
+    pub fn relieve_snapshot(&self, baseline: &ImpactBaseline<'_>, after: &Snapshot) -> Snapshot {
+        let inventory = &after.plan.inventory;
+        let mut limits = Vec::new();
+        for id in inventory.ids() {
+            let capacity =
+                if inventory.cluster(id).is_elastic { None } else { capacity_in_rotation(after, id) };
+            limits.push(capacity.unwrap_or(f64::INFINITY));
+        }
+        self.clone().run_steps(baseline, after, SHORT_STEPS_MAX, Some(&limits))
+    }
+
+    /// Steps the balancer until no more clients move, or no cluster exceeds its `load_limits`, up to a step limit.
+    fn run_steps(
         &mut self,
         baseline: &ImpactBaseline<'_>,
         snapshot: &Snapshot,
         short_steps: usize,
+        load_limits: Option<&[f64]>,
     ) -> Snapshot {
         let mut snapshot = snapshot.clone();
         let clusters = &snapshot.plan.inventory.clusters;
@@ -175,7 +190,11 @@ impl SimulatedBalancer {
             if has_moves || step == 0 {
                 self.cluster_loads = baseline.cluster_loads(&snapshot);
             }
-            if stable_steps == STABLE_STEPS || capacities.is_empty() {
+
+            let is_relieved = load_limits.is_some_and(|limits| {
+                self.cluster_loads.iter().zip(limits).all(|(load, limit)| load <= limit)
+            });
+            if is_relieved || stable_steps == STABLE_STEPS || capacities.is_empty() {
                 break;
             }
         }
