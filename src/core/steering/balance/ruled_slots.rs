@@ -69,9 +69,11 @@ fn find_unruled_slots(input: &BalanceInput<'_>, state: &StepState) -> Vec<Unrule
     }
 
     for group in state.groups.iter().filter(|group| group.slot_demand > 0.0) {
-        for (rank, kind) in
-            [(group.rank, UnruledSlots::Present), (group.first_open_rank, UnruledSlots::Moved)]
-        {
+        // Relief leaves the last slot at home.
+        let is_last = group.rank == 0 && group.slots.is_power_of_two();
+        let current = if is_last { UnruledSlots::Moved } else { UnruledSlots::Present };
+
+        for (rank, kind) in [(group.rank, current), (group.first_open_rank, UnruledSlots::Moved)] {
             let cluster = input.lists()[group.list as usize].cluster_at(rank);
             if unruled[cluster] < kind && has_alternative_in_tier(input, group, rank) {
                 unruled[cluster] = kind;
