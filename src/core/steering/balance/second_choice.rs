@@ -38,12 +38,19 @@ pub(super) struct SecondChoiceTable {
 /// The input for dividing any list in one step.
 struct SecondChoiceContext<'a> {
     input: &'a BalanceInput<'a>,
-    config: &'a BalanceConfig,
     state: &'a StepState,
-    /// By cluster, the planned or the reported load, whichever is higher.
-    loads: &'a [f64],
     peak_loads: &'a [f64],
-    spread_limits: &'a [SpreadLimit],
+    /// By cluster.
+    offers: &'a [ClusterOffer],
+}
+
+/// How many clients a cluster could take over.
+struct ClusterOffer {
+    /// Its spare capacity below the high, middle and low watermark.
+    spare: [f64; 3],
+    /// Its part of the slots that fit nowhere. A cluster that has been full gets fewer, because players who are on the backup
+    /// name may be the cause.
+    weight: f64,
 }
 
 impl SecondChoiceTable {
@@ -66,16 +73,21 @@ impl SecondChoiceTable {
         }
 
         let decay = PEAK_DECAY_TIME.div_duration_f64(PEAK_DECAY_TIME + elapsed);
-        let mut loads = Vec::new();
-        for ((cluster, planned), peak) in input.clusters().iter().zip(&state.load).zip(&mut self.peak_loads) {
+        let watermarks = [config.watermarks.high(), config.watermarks.middle(), config.watermarks.low()];
+        let mut offers = Vec::new();
+        for (index, (cluster, peak)) in input.clusters().iter().zip(&mut self.peak_loads).enumerate() {
             let report = cluster.node_load(config.report_expiry);
-            let load = planned.max(report.map_or(0.0, |report| report.utilization * cluster.capacity()));
+            let load =
+                state.load[index].max(report.map_or(0.0, |report| report.utilization * cluster.capacity()));
             *peak = if report.is_some() {
                 (*peak * decay).max(load.min(cluster.capacity()))
             } else {
                 *peak * decay
             };
-            loads.push(load);
+            offers.push(ClusterOffer {
+                spare: watermarks.map(|watermark| cluster.load_limit(watermark) - load),
+                weight: cluster.capacity() * f64::from(spread_limits[index].slots().max(1)),
+            });
         }
 
         let list_count = input.lists().len();
@@ -83,14 +95,7 @@ impl SecondChoiceTable {
             if self.rows.is_empty() { 1.0 } else { elapsed.div_duration_f64(REFRESH_INTERVAL).min(1.0) };
         self.rows.resize(list_count, None);
 
-        let context = SecondChoiceContext {
-            input,
-            config,
-            state,
-            loads: &loads,
-            peak_loads: &self.peak_loads,
-            spread_limits,
-        };
+        let context = SecondChoiceContext { input, state, peak_loads: &self.peak_loads, offers: &offers };
         for _ in 0..(part * list_count as f64).ceil() as usize {
             let index = self.cursor % list_count;
             self.cursor = index + 1;
@@ -116,27 +121,30 @@ impl SecondChoiceContext<'_> {
         let at_home = placement.is_none().then_some((0, u64::MAX));
         let placed = placement.iter().flat_map(|placement| placement.group_by_rank(u64::MAX));
 
+        let previous_slots = previous.map(|previous| group_by_cluster(previous, self.offers.len()));
+
         let mut is_load_known = false;
         for (rank, slots) in placed.chain(at_home) {
             assign(&mut choices, slots, list.clusters()[usize::from(rank)]);
             if self.state.is_load_known[list.cluster_at(rank)] {
                 is_load_known = true;
-                self.divide_slots(list, rank, slots, previous, &mut choices);
+                let remaining =
+                    self.divide_by_spare(list, rank, slots, previous_slots.as_deref(), &mut choices);
+                self.divide_by_weight(list, rank, remaining, &mut choices);
             }
         }
         is_load_known.then_some(choices)
     }
 
-    /// Divides the `slots` that are at `current_rank`.
-    fn divide_slots(
+    /// Divides the `slots` that are at `current_rank`, and returns those that fit nowhere.
+    fn divide_by_spare(
         &self,
         list: &WeightedList<'_>,
         current_rank: u8,
         slots: u64,
-        previous: Option<&SecondChoices>,
+        previous_slots: Option<&[u64]>,
         choices: &mut SecondChoices,
-    ) {
-        let watermarks = &self.config.watermarks;
+    ) -> u64 {
         let current = list.cluster_at(current_rank);
         let peak_load = self.peak_loads[current];
         let home_slot_demand = self.state.home_demand[list.cluster_at(0)] / f64::from(SLOTS);
@@ -146,66 +154,70 @@ impl SecondChoiceContext<'_> {
 
         let mut remaining = slots;
         // The slots that have no second choice to keep.
-        let mut unplaced = previous.map_or(slots, |previous| slots_at(previous, slots, current));
+        let mut unplaced = previous_slots.map_or(slots, |previous| previous[current] & slots);
         for rank in list.ranks_by_cost().filter(|rank| *rank != current_rank) {
             let target = list.cluster_at(rank);
-            let cluster = &self.input.clusters()[target];
-            let had = previous.map_or(0, |previous| slots_at(previous, remaining, target));
+            let had = previous_slots.map_or(0, |previous| previous[target] & remaining);
             unplaced |= had;
 
-            let open = remaining & cluster.open_slots(list.pool_kind());
+            let spare = self.offers[target].spare;
+            if spare[0] <= 0.0 {
+                continue;
+            }
+
+            let open = remaining & self.input.clusters()[target].open_slots(list.pool_kind());
             let mut taken: u64 = 0;
-            for (candidates, watermark) in [
-                (had, watermarks.high()),
-                (unplaced, watermarks.middle()),
-                (lowest_set_bits(open & !unplaced, MAX_SHED_SLOTS), watermarks.low()),
-            ] {
-                let spare = cluster.load_limit(watermark) - self.loads[target];
-                let fitting =
-                    if spare > 0.0 { count_fitting_slots(SLOTS.into(), spare, slot_demand) } else { 0 };
-                taken |=
-                    lowest_set_bits(candidates & open & !taken, fitting.saturating_sub(taken.count_ones()));
+            for (candidates, spare) in
+                [had, unplaced, lowest_set_bits(open & !unplaced, MAX_SHED_SLOTS)].into_iter().zip(spare)
+            {
+                let candidates = candidates & open & !taken;
+                if candidates != 0 && spare > 0.0 {
+                    let fitting = count_fitting_slots(SLOTS.into(), spare, slot_demand);
+                    taken |= lowest_set_bits(candidates, fitting.saturating_sub(taken.count_ones()));
+                }
             }
 
             assign(choices, taken, list.clusters()[usize::from(rank)]);
             remaining &= !taken;
             if remaining == 0 {
-                return;
+                break;
             }
         }
-
-        self.divide_by_capacity(list, current_rank, remaining, choices);
+        remaining
     }
 
-    /// Divides the `slots` that fit nowhere, so that all clusters would be overloaded alike. A cluster that has been full gets
-    /// fewer, because players who are on the backup name may be the cause.
-    fn divide_by_capacity(
+    /// Divides the `slots` that fit nowhere, so that all clusters would be overloaded alike.
+    fn divide_by_weight(
         &self,
         list: &WeightedList<'_>,
         current_rank: u8,
-        slots: u64,
+        mut slots: u64,
         choices: &mut SecondChoices,
     ) {
-        let capacity = |rank: u8| {
-            let index = list.cluster_at(rank);
-            let cluster = &self.input.clusters()[index];
-            let is_open = rank != current_rank && cluster.open_slots(list.pool_kind()) != 0;
-            if is_open {
-                cluster.capacity() * f64::from(self.spread_limits[index].slots().max(1))
+        if slots == 0 {
+            return;
+        }
+
+        let is_open =
+            |rank: u8| self.input.clusters()[list.cluster_at(rank)].open_slots(list.pool_kind()) != 0;
+        let weight = |rank: u8| {
+            if rank != current_rank && is_open(rank) {
+                self.offers[list.cluster_at(rank)].weight
             } else {
                 0.0
             }
         };
-        let total: f64 = list.ranks_by_cost().map(capacity).sum();
+        let slot_weight = list.ranks_by_cost().map(weight).sum::<f64>() / f64::from(slots.count_ones());
 
-        let mut remaining = slots;
-        let mut sum = 0.0;
-        for rank in list.ranks_by_cost().filter(|rank| capacity(*rank) > 0.0) {
-            sum += capacity(rank);
-            let due = (f64::from(slots.count_ones()) * sum / total).round() as u32;
-            let taken = lowest_set_bits(slots, due) & remaining;
-            assign(choices, taken, list.clusters()[usize::from(rank)]);
-            remaining &= !taken;
+        // The weight that has no slot yet. Starting at half rounds each cluster's count to the nearest.
+        let mut uncovered = slot_weight / 2.0;
+        for rank in list.ranks_by_cost() {
+            uncovered += weight(rank);
+            while uncovered > slot_weight && slots != 0 {
+                uncovered -= slot_weight;
+                choices[slots.trailing_zeros() as usize] = list.clusters()[usize::from(rank)];
+                slots &= slots - 1;
+            }
         }
     }
 }
@@ -214,8 +226,13 @@ fn assign(choices: &mut SecondChoices, slots: u64, cluster: ClusterId) {
     set_bit_positions(slots).for_each(|slot| choices[slot] = cluster);
 }
 
-/// Returns those of `slots` whose choice is `cluster`.
-fn slots_at(choices: &SecondChoices, slots: u64, cluster: usize) -> u64 {
-    let matching = choices.iter().zip(0..).map(|(id, slot)| u64::from(usize::from(id.0) == cluster) << slot);
-    slots & matching.fold(0, |mask, bit| mask | bit)
+/// Returns, by cluster, the slots whose choice it is.
+fn group_by_cluster(choices: &SecondChoices, cluster_count: usize) -> Vec<u64> {
+    let mut slots = vec![0; cluster_count];
+    let mut start = 0;
+    for run in choices.chunk_by(ClusterId::eq) {
+        slots[usize::from(run[0].0)] |= u64::MAX >> (choices.len() - run.len()) << start;
+        start += run.len();
+    }
+    slots
 }
