@@ -11,7 +11,7 @@ pub struct AdminError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminErrorKind {
-    /// The parameters do not have the expected keys and types.
+    /// A known key has a value of the wrong type.
     Malformed,
     /// A parameter is missing or invalid.
     Invalid,
@@ -30,8 +30,16 @@ pub enum AdminErrorKind {
 }
 
 impl AdminError {
-    pub fn malformed(message: impl Into<String>) -> AdminError {
+    pub(crate) fn malformed(message: impl Into<String>) -> AdminError {
         AdminError { kind: AdminErrorKind::Malformed, message: message.into() }
+    }
+
+    /// A missing or unknown key is only [invalid](AdminErrorKind::Invalid).
+    pub(crate) fn from_parameter_error(prefix: &str, error: &serde_json::Error) -> AdminError {
+        let cause = error.to_string();
+        let is_about_key = cause.starts_with("missing field") || cause.starts_with("unknown field");
+        let kind = if is_about_key { AdminErrorKind::Invalid } else { AdminErrorKind::Malformed };
+        AdminError { kind, message: format!("{prefix}{cause}") }
     }
 
     pub fn invalid(message: impl Into<String>) -> AdminError {

@@ -30,7 +30,7 @@ impl ApiError {
     }
 }
 
-/// The default status of each error. Clients rely on 422 for every failure of a well-formed request, except that of the server's disk.
+/// The default status of each error. Clients rely on 422 for every failure except a wrong type, and that of the server's disk.
 /// `/readyz`, `GET /drill` and the load routes have their own statuses.
 impl From<AdminError> for ApiError {
     fn from(AdminError { kind, message }: AdminError) -> ApiError {

@@ -435,11 +435,10 @@ fn rejected_requests_are_audited_on_every_route() {
         ("POST", "/challenges", r#"{"name": "other.example.com", "text": "x"}"#, "not listed"),
         ("DELETE", "/records?name=none.live.example.com", "", "no matching dynamic records"),
     ];
-    for (method, path, body, message) in rejected {
-        let is_malformed = message == "`until`" || message.ends_with(" request");
+    for (method, path, body, _) in rejected {
         assert_eq!(
             admin_request(&server, method, path, Some(OPERATOR_TOKEN), body).0,
-            if is_malformed { 400 } else { 422 },
+            422,
             "{method} {path} {body}"
         );
     }

@@ -94,7 +94,7 @@ fn deserialize_query<T: DeserializeOwned>(query: Option<&str>) -> Result<T, Admi
     for (key, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
         params.entry(key).or_insert_with(|| value.into());
     }
-    serde_json::from_value(params.into()).map_err(|error| AdminError::malformed(error.to_string()))
+    serde_json::from_value(params.into()).map_err(|error| AdminError::from_parameter_error("", &error))
 }
 
 fn query_param(query: Option<&str>, key: &str) -> Option<String> {

@@ -225,7 +225,7 @@ fn deserialize<T: DeserializeOwned>(
     audit_action: Option<&'static str>,
 ) -> Result<T, MalformedRequest> {
     T::deserialize(params).map_err(|error| MalformedRequest {
-        error: AdminError::malformed(format!("invalid {request_name} request: {error}")),
+        error: AdminError::from_parameter_error(&format!("invalid {request_name} request: "), &error),
         audit_action,
     })
 }
