@@ -45,10 +45,10 @@ pub(super) fn list_weights(
 }
 
 /// Splits `ranges` where the list changes, and calls `visit(list, first, last)` for each part in order.
-pub(crate) fn for_each_run_range(
-    runs: impl Iterator<Item = (u64, u32)>,
+pub(crate) fn for_each_run_range<L: Copy>(
+    runs: impl Iterator<Item = (u64, L)>,
     mut ranges: &[(u64, u64)],
-    mut visit: impl FnMut(u32, u64, u64),
+    mut visit: impl FnMut(L, u64, u64),
 ) {
     let mut runs = runs.peekable();
     while let Some((start, list)) = runs.next() {
