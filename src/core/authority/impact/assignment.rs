@@ -1,6 +1,7 @@
 //! Determines which cluster serves each list and slot, and each node's share of clients.
 
 use std::net::IpAddr;
+use std::num::NonZero;
 
 use super::client_weights::{ClientShare, ClientWeights};
 use crate::authority::plan::{RouteRole, ServiceRoute};
@@ -120,9 +121,21 @@ impl<'s> SlotAssigner<'s> {
     /// Visits only the slots that are set in `slots` (bit n is slot n).
     pub(super) fn for_each_slot(
         &self,
-        (list, list_index): (&RankedList, u32),
+        list: (&RankedList, u32),
         slots: u64,
         mut visit: impl FnMut(u8, ClientAssignment, Option<ClusterChoice>),
+    ) {
+        self.for_each_slot_range(list, slots, |range, assignment, choice| {
+            iter_slots(range).for_each(|slot| visit(slot, assignment, choice));
+        });
+    }
+
+    /// Like [`SlotAssigner::for_each_slot`], but visits consecutive slots that must agree together, as a mask.
+    pub(super) fn for_each_slot_range(
+        &self,
+        (list, list_index): (&RankedList, u32),
+        mut slots: u64,
+        mut visit: impl FnMut(u64, ClientAssignment, Option<ClusterChoice>),
     ) {
         let ServiceView { snapshot, route, .. } = self.service;
         let reranked = snapshot.rank_adjustments.reranked_list(route.group, list_index);
@@ -130,15 +143,29 @@ impl<'s> SlotAssigner<'s> {
         // Second choices differ among slots that start at the same rank.
         let follows_start_rank = self.is_uniform && (reranked.is_none() || route.role != RouteRole::Backup);
 
-        let mut cached = None;
-        for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
-            let rank = start_ranks.map_or(0, |ranks| ranks[usize::from(slot)]);
-            cached.take_if(|(cached_rank, _)| !follows_start_rank || *cached_rank != rank);
-            let (_, (assignment, choice)) =
-                *cached.get_or_insert_with(|| (rank, assign_slot(self.service, (list, list_index), slot)));
-            visit(slot, assignment, choice);
+        while let Some(first) = iter_slots(slots).next() {
+            let rest = match (follows_start_rank, start_ranks) {
+                (false, _) => slots & !(1 << first),
+                (true, None) => 0,
+                (true, Some(ranks)) => iter_slots(slots)
+                    .find(|slot| ranks[usize::from(*slot)] != ranks[usize::from(first)])
+                    .map_or(0, |next| slots >> next << next),
+            };
+
+            let (assignment, choice) = assign_slot(self.service, (list, list_index), first);
+            visit(slots & !rest, assignment, choice);
+            slots = rest;
         }
     }
+}
+
+/// Yields the slots that are set in a mask, in ascending order.
+pub(super) fn iter_slots(mut slots: u64) -> impl Iterator<Item = u8> {
+    std::iter::from_fn(move || {
+        let slot = NonZero::new(slots)?.trailing_zeros() as u8;
+        slots &= slots - 1;
+        Some(slot)
+    })
 }
 
 /// The slots of one list that a cluster serves.

@@ -116,22 +116,25 @@ impl ClientLocations {
     }
 
     pub fn compute_populations(&self, policy_map: &PolicyMap) -> Vec<AreaPopulation> {
-        let mut counts: HashMap<[u32; 2], ClientShare> = HashMap::new();
+        // By area in the upper half of the key, and list in the lower. One integer hashes faster than a pair.
+        let mut counts: HashMap<u64, ClientShare> = HashMap::new();
         let mut totals = ClientShare::default();
         for (family, lists) in IpFamily::ALL.into_iter().zip([&policy_map.v4, &policy_map.v6]) {
             for (first, last, [area_id, list]) in overlay_runs(&self.area_maps[family as usize], lists) {
                 let Some(area) = area_id.checked_sub(1) else { continue };
                 let count = count_clients(family, first, last);
-                *counts.entry([area, list]).or_default().family_mut(family) += count;
+                *counts.entry(u64::from(area) << 32 | u64::from(list)).or_default().family_mut(family) +=
+                    count;
                 *totals.family_mut(family) += count;
             }
         }
         let has_clients = [totals.v4 > 0.0, totals.v6 > 0.0];
         let ratio = |count: f64, total: f64| if total > 0.0 { count / total } else { 0.0 };
-        let populations = counts.into_iter().flat_map(|([area, list], count)| {
+        let populations = counts.into_iter().flat_map(|(key, count)| {
+            let area = (key >> 32) as u32;
             let share = ClientShare { v4: ratio(count.v4, totals.v4), v6: ratio(count.v6, totals.v6) };
             let share = share.combined_share(has_clients);
-            let bucket_lists = policy_map.bucket_lists(list);
+            let bucket_lists = policy_map.bucket_lists(key as u32);
             bucket_lists.map(move |(parts, list)| AreaPopulation {
                 area,
                 list,

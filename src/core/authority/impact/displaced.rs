@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::assignment::{ClientAssignment, SlotAssigner};
+use super::assignment::{ClientAssignment, SlotAssigner, iter_slots};
 use super::client_weights::list_address_share;
 use super::flow::added_cost_ms;
 use crate::authority::dynamic::nodes::NodeSet;
@@ -389,26 +389,26 @@ impl<'s> ListClients<'s> {
             return assignments;
         }
 
-        let mut add = |slot: u8, assignment: ClientAssignment| {
-            let assignment = match assignment.with_cname_outage(&self.clients) {
-                // After a total outage, recovered nodes are still served as the last resort for a while.
-                ClientAssignment::FailOpen(id) if !self.has_down_node_in_answer(id, slot) => {
-                    ClientAssignment::Healthy(id)
-                }
-                other => other,
+        let mut add = |slots: u64, assignment: ClientAssignment| {
+            let assignment = assignment.with_cname_outage(&self.clients);
+            let ClientAssignment::FailOpen(id) = assignment else {
+                return add_slots(&mut assignments, assignment, slots);
             };
-            match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
-                Some((_, slots)) => *slots |= 1 << slot,
-                None => assignments.push((assignment, 1 << slot)),
+
+            for slot in iter_slots(slots) {
+                // After a total outage, recovered nodes are still served as the last resort for a while.
+                let has_down_node = self.has_down_node_in_answer(id, slot);
+                let assignment = if has_down_node { assignment } else { ClientAssignment::Healthy(id) };
+                add_slots(&mut assignments, assignment, 1 << slot);
             }
         };
         let RouteClients { list, slots, cname_cluster, .. } = self.clients;
         if cname_cluster.is_some() {
-            for slot in (0..SLOTS).filter(|slot| slots >> slot & 1 == 1) {
-                add(slot, ClientAssignment::from_choice(self.clients.choose_cluster(slot)));
+            for slot in iter_slots(slots) {
+                add(1 << slot, ClientAssignment::from_choice(self.clients.choose_cluster(slot)));
             }
         } else {
-            chooser.for_each_slot(list, slots, |slot, assignment, _| add(slot, assignment));
+            chooser.for_each_slot_range(list, slots, |slots, assignment, _| add(slots, assignment));
         }
 
         assignments.retain(|(assignment, _)| *assignment != ClientAssignment::Healthy(home));
@@ -527,5 +527,12 @@ impl<'s> ListClients<'s> {
                 | DisplacementReason::Waiting => true,
                 _ => false,
             })
+    }
+}
+
+fn add_slots(assignments: &mut Vec<(ClientAssignment, u64)>, assignment: ClientAssignment, slots: u64) {
+    match assignments.iter_mut().find(|(existing, _)| *existing == assignment) {
+        Some((_, existing)) => *existing |= slots,
+        None => assignments.push((assignment, slots)),
     }
 }

@@ -5,6 +5,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use serde::Deserialize;
+
 use super::entry::{
     AuditSummary, HISTORY_HEARTBEAT_INTERVAL, HistoryEntry, HistoryEvent, StoredEvent, TargetOutage,
 };
@@ -113,6 +115,13 @@ fn parse_selectors(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Node
     texts.into_iter().filter_map(|text| NodeSelector::parse(text.as_ref()).ok()).collect()
 }
 
+/// All that the index needs of the most frequent kinds of [`HistoryEntry`]. It parses several times faster.
+#[derive(Deserialize)]
+struct EntryHeader<'l> {
+    ms: u64,
+    kind: &'l str,
+}
+
 /// The cluster, node, address and health check that an outage is about.
 type OutageSubject = Arc<[String; 4]>;
 
@@ -145,8 +154,10 @@ impl ActivityIndex {
     /// Adds the next complete JSON lines of the server's history log. Skips lines that are corrupt.
     pub fn add_lines(&mut self, lines: &[u8]) {
         for line in lines.split(|byte| *byte == b'\n') {
-            if let Ok(entry) = serde_json::from_slice(line) {
-                self.add_entry(entry);
+            match serde_json::from_slice(line) {
+                Ok(EntryHeader { ms, kind: "alive" }) => self.extend_covered_period(ms),
+                Ok(EntryHeader { kind: "traffic" | "move" | "countries", .. }) | Err(_) => {}
+                Ok(_) => serde_json::from_slice(line).into_iter().for_each(|entry| self.add_entry(entry)),
             }
         }
     }
