@@ -16,6 +16,7 @@ use nix::unistd::Uid;
 use serde_json::{Value, json};
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::edns::ClientSubnet;
@@ -830,7 +831,7 @@ fn reported_shares_match_the_real_answers() {
         zones: &[],
         format_record: &render::format_record,
     };
-    let change = ChangeReport::new(&side(0), &side(1), None);
+    let change = ChangeReport::new(&side(0), &side(1), None, &mut MapOverlays::new(side(1).locations));
     let service_moves = change.moves.iter().find(|service_moves| service_moves.types.contains(&"A")).unwrap();
     let (mut sampled, mut moved) = (0.0, 0.0);
     let mut rng = SeededRng::new(17);

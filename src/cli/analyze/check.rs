@@ -271,8 +271,8 @@ fn format_summary(loaded: &LoadedConfig, stored_nodes: &StoredNodes) -> String {
             "map for policy `{}`: {}, {}, {}, {:.1} MB",
             map.policy,
             format_count(mapped.lists.len(), "cluster ranking"),
-            format_prefixes(mapped.v4.prefix_count(), "IPv4"),
-            format_prefixes(mapped.v6.prefix_count(), "IPv6"),
+            format_prefixes(mapped.v4.count_prefixes(), "IPv4"),
+            format_prefixes(mapped.v6.count_prefixes(), "IPv6"),
             mapped.memory_bytes() as f64 / 1e6,
         ));
     }

@@ -1,11 +1,12 @@
 //! `steerdns diff`: shows how a configuration change affects clients.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Instant;
 
 use serde_json::json;
 
@@ -15,7 +16,7 @@ use super::impact_args::{ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
 use super::redundancy::{OldKeys, find_worse_failures};
-use super::simulation::SimulationBaseline;
+use super::simulation::{SimulationBaseline, skip_expectations};
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
@@ -27,6 +28,7 @@ use steerdns_config::validate::{MaskedNames, ValidatedConfig};
 use steerdns_core::authority::dynamic::DynamicZones;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::impact::route_succession::find_dropped_services;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::plan::effective_settings::EffectiveSettings;
@@ -38,6 +40,7 @@ use steerdns_core::dns::zone::record::Record;
 use steerdns_core::health::check::leaf_checks;
 use steerdns_core::health::detection_bound::DetectionBound;
 use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::expectation::evaluate::{ExpectationResult, evaluate_expectations};
 use steerdns_core::observability::expectation::spec::Expectation;
 use steerdns_core::steering::path_trouble::remove_trouble;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
@@ -95,6 +98,8 @@ pub(crate) struct DiffArgs {
 /// One of the two configuration versions being compared, compiled.
 struct ConfigVersion {
     plan: Arc<Plan>,
+    /// The plan without stored nodes, to which expectations apply.
+    configured_plan: Arc<Plan>,
     locations: LocationTable,
     geo_fingerprint: u64,
     zones: Vec<(Name, Vec<Record>)>,
@@ -105,8 +110,8 @@ struct ConfigVersion {
     settings: BTreeMap<&'static str, String>,
     effective_settings: EffectiveSettings,
     masked_names: MaskedNames,
-    /// A message for each expectation that fails.
-    failed_expectations: Vec<String>,
+    /// A message for each error that fails a reload but not a start. In the old version, it omits failed `expectations`.
+    reload_errors: Vec<String>,
     expectations: Vec<Expectation>,
 }
 
@@ -142,16 +147,17 @@ impl DiffArgs {
         new.add_stored_nodes(&stored);
 
         let weights = if self.live { AnswerWeights::fetch(&server)? } else { AnswerWeights::AddressSpace };
-        let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster());
+        let overlays = &mut MapOverlays::new(&new.locations);
+        let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster(), overlays);
         let is_steered_alike =
             change.moves.is_empty() && change.gone.is_empty() && new.has_same_steering(&old);
         if !is_steered_alike || !change.is_empty() {
             change.broken.extend(new.find_regressions(&old));
         }
         if !is_steered_alike {
-            change.broken.extend(self.find_lost_redundancy(&old, &new));
+            change.broken.extend(self.find_lost_redundancy(&old, &new, overlays));
         }
-        let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights));
+        let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights, overlays));
 
         change.compare_effective_settings(&old.effective_settings, &new.effective_settings);
         change.compare_settings(&old.settings, &new.settings);
@@ -241,15 +247,20 @@ impl DiffArgs {
         })
     }
 
-    /// Simulates every single failure in both versions, which takes most of the command's time.
-    fn find_lost_redundancy(&self, old: &ConfigVersion, new: &ConfigVersion) -> Vec<String> {
+    /// Simulates every single failure, which takes most of the command's time.
+    fn find_lost_redundancy(
+        &self,
+        old: &ConfigVersion,
+        new: &ConfigVersion,
+        overlays: &mut MapOverlays<'_>,
+    ) -> Vec<String> {
         let before = ImpactBaseline::new(
             &old.simulation.snapshot,
             &old.locations,
             &DemandModel::ClusterSize,
             self.peak,
         );
-        let after = before.build_comparable(&new.simulation.snapshot, &new.locations);
+        let after = before.build_comparable(&new.simulation.snapshot, overlays);
         let old_simulator = old.simulation.failure_simulator(&before);
         let new_simulator = new.simulation.failure_simulator(&after);
         find_worse_failures((&old.plan.inventory, &old_simulator), (&new.plan.inventory, &new_simulator))
@@ -309,14 +320,28 @@ impl ConfigVersion {
                 .map(|(_, message)| message),
         );
 
-        let is_new = |message: &&String| !old.failed_expectations.contains(message);
-        regressions.extend(
-            self.failed_expectations
-                .iter()
-                .filter(is_new)
-                .map(|message| format!("failed expectation: {message}")),
-        );
+        let old_failures = LazyCell::new(|| old.find_failed_expectations());
+        for message in &self.reload_errors {
+            if !old.reload_errors.contains(message) && !old_failures.contains(message) {
+                regressions.push(format!("failed expectation: {message}"));
+            }
+        }
         regressions
+    }
+
+    fn find_failed_expectations(&self) -> Vec<String> {
+        let expectations: Vec<&Expectation> = self.expectations.iter().collect();
+        let results = evaluate_expectations(
+            &self.configured_plan,
+            &expectations,
+            Some(&self.locations),
+            Instant::now(),
+        );
+        let messages = results.into_iter().filter_map(|result| match result {
+            ExpectationResult::Failed { message, .. } => Some(message),
+            ExpectationResult::Passed | ExpectationResult::Inconclusive(_) => None,
+        });
+        messages.collect()
     }
 
     /// Returns a message for each name that has lost expectations since `old`.
@@ -371,7 +396,7 @@ impl ConfigVersion {
 }
 
 impl DiffArgs {
-    /// Files that come from a git repository are read from the working copy `tree`.
+    /// Files that come from a git repository are read from the working copy `tree`. `earlier_load` is `None` for the old version.
     fn load_files(
         &self,
         config: &Path,
@@ -387,6 +412,10 @@ impl DiffArgs {
         let adjust = |validated: &mut ValidatedConfig| {
             let all = validated.expectations.iter().map(|raw| &raw.expectation);
             expectations.set(all.cloned().collect());
+            // The results of the old version matter only if the new one has failures.
+            if earlier_load.is_none() {
+                skip_expectations(validated);
+            }
             effective_settings.set(std::mem::take(&mut validated.effective_settings));
             masked_names.set(std::mem::take(&mut validated.masked_names));
             // A change outlasts the temporary trouble in an RTT table, so that must not affect its review.
@@ -413,10 +442,10 @@ impl DiffArgs {
         let plan = Arc::new(plan);
         let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let simulation = SimulationBaseline::new(&plan, &[]);
-        let failed_expectations =
-            expected.failures.into_iter().map(|diagnostic| diagnostic.message).collect();
+        let reload_errors = expected.failures.into_iter().map(|diagnostic| diagnostic.message).collect();
         let zones = zones.into_inner();
         Ok(ConfigVersion {
+            configured_plan: Arc::clone(&plan),
             plan,
             locations,
             geo_fingerprint,
@@ -426,7 +455,7 @@ impl DiffArgs {
             effective_settings: effective_settings.into_inner(),
             masked_names: masked_names.into_inner(),
             state_dir: server.state,
-            failed_expectations,
+            reload_errors,
             expectations: expectations.into_inner(),
         })
     }
@@ -482,6 +511,7 @@ fn apply_live_state(
     mut live: LiveServer,
     [old, new]: [&ConfigVersion; 2],
     weights: &AnswerWeights,
+    overlays: &mut MapOverlays<'_>,
 ) -> LiveNotes {
     // The comparison requires that all clients with the same cluster ranking get the same cluster.
     let had_slow_starts = live.finish_slow_starts(&old.plan);
@@ -498,6 +528,7 @@ fn apply_live_state(
         &DiffSide { snapshot: &before.snapshot, ..old.as_side() },
         &DiffSide { snapshot: &after.snapshot, ..new.as_side() },
         counts.as_ref(),
+        overlays,
     );
     let healthy = std::mem::replace(change, current);
     if (healthy.moved - change.moved).abs().max((healthy.unanswered - change.unanswered).abs())

@@ -1,5 +1,6 @@
 //! Finds the single failures that a new version of the configuration survives worse than the old one.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE};
@@ -18,9 +19,8 @@ pub(super) fn find_worse_failures(
     (old_inventory, old_simulator): (&Inventory, &FailureSimulator<'_>),
     (new_inventory, new_simulator): (&Inventory, &FailureSimulator<'_>),
 ) -> Vec<String> {
-    let old_failures = simulate_all(old_inventory, old_simulator);
-    let old = OldFailures::new(&old_failures, OldKeys::new(old_inventory, new_inventory));
-    let new_failures = simulate_all(new_inventory, new_simulator);
+    let old = OldFailures::new(old_inventory, old_simulator, OldKeys::new(old_inventory, new_inventory));
+    let new_failures = new_simulator.simulate_each(list_failures(new_inventory));
     let mut messages = describe_unanswered(&new_failures, &old);
 
     let healthy = new_simulator.compute_impact(&[]);
@@ -40,38 +40,60 @@ pub(super) fn find_worse_failures(
     let mut site_failures = new_failures;
     site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
     for failures in [site_failures, node_failures] {
-        messages.extend(describe_failure_overloads(failures, new_simulator, old_simulator, &old));
+        messages.extend(describe_failure_overloads(failures, new_simulator, &old));
     }
     messages
 }
 
-/// The failures of the old version, looked up by a target of the new one.
-struct OldFailures<'f> {
+/// The failures of the old version, looked up by a target of the new one. Few are needed, so they are simulated on demand.
+struct OldFailures<'s> {
+    simulator: &'s FailureSimulator<'s>,
     keys: OldKeys,
-    by_target: HashMap<String, &'f SimulatedFailure>,
-    worst_nodes: BTreeMap<&'f str, &'f SimulatedFailure>,
+    /// By [`group_key`].
+    groups: HashMap<String, FailureGroup>,
 }
 
-impl<'f> OldFailures<'f> {
-    fn new(failures: &'f [SimulatedFailure], keys: OldKeys) -> OldFailures<'f> {
-        let by_target = failures.iter().map(|failure| (failure.target.to_string(), failure)).collect();
-        OldFailures { keys, by_target, worst_nodes: find_worst_nodes(failures) }
+/// The failures of each node of a site, or the failure of one larger target.
+#[derive(Default)]
+struct FailureGroup {
+    targets: Vec<NodeSelector>,
+    failures: OnceCell<Vec<SimulatedFailure>>,
+}
+
+impl<'s> OldFailures<'s> {
+    fn new(inventory: &Inventory, simulator: &'s FailureSimulator<'s>, keys: OldKeys) -> OldFailures<'s> {
+        let mut groups: HashMap<String, FailureGroup> = HashMap::new();
+        for target in list_failures(inventory) {
+            groups.entry(group_key(&target.to_string()).to_owned()).or_default().targets.push(target);
+        }
+        OldFailures { simulator, keys, groups }
     }
 
-    fn find_same(&self, target: &NodeSelector) -> Option<&'f SimulatedFailure> {
-        self.by_target.get(&self.keys.target(target)).copied()
+    fn find_same(&self, target: &NodeSelector) -> Option<&SimulatedFailure> {
+        let old_target = self.keys.target(target);
+        self.simulate_group(&old_target)?.iter().find(|failure| failure.target.to_string() == old_target)
     }
 
     /// Returns the worst node failure in the same cluster, or `None` unless `target` is a single node.
-    fn find_worst_node(&self, target: &NodeSelector) -> Option<&'f SimulatedFailure> {
-        self.worst_nodes.get(self.keys.site(cluster_of_node(target)?)).copied()
+    fn find_worst_node(&self, target: &NodeSelector) -> Option<&SimulatedFailure> {
+        find_worst_nodes(self.simulate_group(&self.keys.target(target))?).into_values().next()
     }
+
+    fn simulate_group(&self, old_target: &str) -> Option<&[SimulatedFailure]> {
+        let group = self.groups.get(group_key(old_target))?;
+        Some(group.failures.get_or_init(|| self.simulator.simulate_each(group.targets.clone())))
+    }
+}
+
+/// Returns `sin/` for the node `sin/sin-1`, and other targets unchanged.
+fn group_key(target: &str) -> &str {
+    target.split_inclusive('/').next().unwrap_or(target)
 }
 
 /// Describes the `failures` that leave more clients without a healthy node than they did before.
 fn describe_unanswered(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> Vec<String> {
     let mut messages = Vec::new();
-    for SimulatedFailure { target, sums } in failures {
+    for SimulatedFailure { target, sums } in failures.iter().filter(|failure| failure.sums.unanswered > 0.0) {
         // A node that the old version lacks is compared with the worst node of its cluster.
         let old_failure = old.find_same(target).or_else(|| old.find_worst_node(target));
         let previous = old_failure.map_or(0.0, |old| old.sums.unanswered);
@@ -110,7 +132,6 @@ fn select_node_failures(
 fn describe_failure_overloads(
     mut failures: Vec<SimulatedFailure>,
     new_simulator: &FailureSimulator<'_>,
-    old_simulator: &FailureSimulator<'_>,
     old: &OldFailures<'_>,
 ) -> Vec<String> {
     failures.retain(|failure| failure.sums.overload > 0.0);
@@ -124,7 +145,8 @@ fn describe_failure_overloads(
 
         // A node is here as the worst of its cluster, which may have been another node before.
         let old_failure = old.find_worst_node(&killed).or_else(|| old.find_same(&killed));
-        let before = old_failure.map(|old| old_simulator.compute_impact(std::slice::from_ref(&old.target)));
+        let before =
+            old_failure.map(|failure| old.simulator.compute_impact(std::slice::from_ref(&failure.target)));
         let situation = format!("{killed} down");
         messages.extend(describe_overloads(
             &situation,
@@ -190,9 +212,8 @@ fn describe_overloads<'i>(
     messages
 }
 
-fn simulate_all(inventory: &Inventory, simulator: &FailureSimulator<'_>) -> Vec<SimulatedFailure> {
-    simulator
-        .simulate_each(FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(inventory)).collect())
+fn list_failures(inventory: &Inventory) -> Vec<NodeSelector> {
+    FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(inventory)).collect()
 }
 
 /// `overload` is compared with the same cluster and failure in the old version, as far as it has them.

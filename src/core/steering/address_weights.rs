@@ -47,8 +47,17 @@ pub(super) fn list_weights(
 /// Splits `ranges` where the list changes, and calls `visit(list, first, last)` for each part in order.
 pub(crate) fn for_each_run_range<L: Copy>(
     runs: impl Iterator<Item = (u64, L)>,
-    mut ranges: &[(u64, u64)],
+    ranges: &[(u64, u64)],
     mut visit: impl FnMut(L, u64, u64),
+) {
+    for_each_run_part(runs, ranges, |list, _, (first, last)| visit(list, first, last));
+}
+
+/// Like [`for_each_run_range`], but calls `visit` with the list, the inclusive bounds of the whole run, and those of the part.
+pub(crate) fn for_each_run_part<L: Copy>(
+    runs: impl Iterator<Item = (u64, L)>,
+    mut ranges: &[(u64, u64)],
+    mut visit: impl FnMut(L, (u64, u64), (u64, u64)),
 ) {
     let mut runs = runs.peekable();
     while let Some((start, list)) = runs.next() {
@@ -56,7 +65,7 @@ pub(crate) fn for_each_run_range<L: Copy>(
         while let &[(first, end), ref rest @ ..] = ranges
             && first <= last
         {
-            visit(list, first.max(start), end.min(last));
+            visit(list, (start, last), (first.max(start), end.min(last)));
             // A range that extends beyond this run continues in the next one.
             if end > last {
                 break;
@@ -97,6 +106,10 @@ pub(crate) fn count_clients(family: IpFamily, first: u64, last: u64) -> f64 {
         IpFamily::V4 => keys / (f64::from(u32::MAX) + 1.0),
         IpFamily::V6 => keys / f64::from(1 << 16),
     }
+}
+
+pub(crate) fn count_clients_in_ranges(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
+    ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
 }
 
 /// Both `key` and the result are the leading 64 bits of an address, left-aligned.

@@ -60,13 +60,28 @@ pub struct PolicyMap {
 #[derive(Debug)]
 pub struct PendingMap {
     pub(super) map: PolicyMap,
-    /// The runs of each family, if the map was just compiled. Its prefix maps are then placeholders.
-    pub(super) runs: Option<[RunList; 2]>,
+    pub(super) tries: PendingTries,
+}
+
+#[derive(Debug)]
+pub(super) enum PendingTries {
+    /// The runs of each family of a map that was just compiled. Its prefix maps are placeholders.
+    Unbuilt([RunList; 2]),
+    /// The map's prefix maps are merged with those of the other maps.
+    Unmerged,
+    Final,
+}
+
+impl PendingMap {
+    /// For a map whose tries stay in memory anyway, so that merging them would only cost time.
+    pub fn with_final_tries(map: PolicyMap) -> PendingMap {
+        PendingMap { map, tries: PendingTries::Final }
+    }
 }
 
 impl From<PolicyMap> for PendingMap {
     fn from(map: PolicyMap) -> PendingMap {
-        PendingMap { map, runs: None }
+        PendingMap { map, tries: PendingTries::Unmerged }
     }
 }
 
@@ -229,7 +244,7 @@ pub(crate) fn compile_policy(
         granularity,
         unused_rules,
     };
-    PendingMap { map, runs: Some(runs) }
+    PendingMap { map, tries: PendingTries::Unbuilt(runs) }
 }
 
 struct FamilyMapBuilder<'a> {

@@ -72,6 +72,11 @@ impl PolicyMap {
         splits.get(index as usize).is_none_or(|parts| parts.is_empty())
     }
 
+    /// Returns the [`list_weights`](PolicyMap::list_weights) of the lists in the prefix maps, before any split.
+    pub(crate) fn unsplit_list_weights(&self) -> &[Arc<[f64]>; 2] {
+        self.split.as_ref().map_or(&self.list_weights, |split| &split.list_weights)
+    }
+
     pub(super) fn without_share_split(&self) -> PolicyMap {
         let mut map = self.clone();
         if let Some(split) = map.split.take() {

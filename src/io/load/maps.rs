@@ -14,7 +14,7 @@ use steerdns_core::authority::plan::RoutingMap;
 use steerdns_core::authority::plan::input::PlanInput;
 use steerdns_core::authority::plan::router::{MapSpec, build_maps};
 use steerdns_core::steering::address_weights::LocatedRangesCache;
-use steerdns_core::steering::compile::PolicyMap;
+use steerdns_core::steering::compile::{PendingMap, PolicyMap};
 use steerdns_core::topology::geo::location_table::LocationTable;
 
 pub(super) struct MapLoader<'a> {
@@ -113,6 +113,7 @@ impl MapLoader<'_> {
         let ranges = LocatedRangesCache::default();
         build_maps(self.specs, self.parts, geo_fingerprint, |fingerprint, input| {
             match cached_maps.remove(&fingerprint) {
+                Some(map) if self.loader.earlier_load.is_some() => Some(PendingMap::with_final_tries(map)),
                 Some(map) => Some(map.into()),
                 None => Some(input.compile_shareable(get_locations()?, &ranges)),
             }

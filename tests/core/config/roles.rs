@@ -8,6 +8,7 @@ use steerdns_config::diagnostic::{Severity, render};
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::content_steering::{PathwayIds, PathwaySettings, SteeredPlayer, rank_pathways};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::dns::wire::name::Name;
@@ -398,7 +399,10 @@ fn splitting_a_site_into_roles_and_the_revert_move_and_remove_nothing() {
             zones: &[],
             format_record: &render::format_record,
         });
-        assert_eq!(ChangeReport::new(&before, &after, None).moved, 0.0);
+        assert_eq!(
+            ChangeReport::new(&before, &after, None, &mut MapOverlays::new(after.locations)).moved,
+            0.0
+        );
 
         let [old, new] = versions.map(|(snapshot, _)| RemovalBaseline::from_plan(&snapshot.plan));
         assert_eq!(old.find_removals(&new, &after.snapshot.plan).destructive_summary(), None);

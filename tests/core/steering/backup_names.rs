@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::impact::removals::RemovalBaseline;
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::observability::alert::condition::evaluate::health_conditions;
@@ -219,7 +220,7 @@ fn diff_reports_a_new_backup_cluster_but_no_moved_traffic() {
         zones: &[],
         format_record: &render::format_record,
     });
-    let report = ChangeReport::new(&before, &after, None);
+    let report = ChangeReport::new(&before, &after, None, &mut MapOverlays::new(after.locations));
     let names: Vec<_> = report.moves.iter().flat_map(|group| &group.services).collect();
     assert_eq!((names, report.moved), (vec![&"play-backup.x.test.".to_owned()], 0.0));
 }
@@ -240,5 +241,5 @@ fn diff_counts_the_clients_of_a_service_that_becomes_a_backup_name() {
         zones: &[],
         format_record: &render::format_record,
     });
-    assert!(ChangeReport::new(&before, &after, None).moved > 0.99);
+    assert!(ChangeReport::new(&before, &after, None, &mut MapOverlays::new(after.locations)).moved > 0.99);
 }

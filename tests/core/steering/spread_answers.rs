@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 use steerdns_config::diagnostic::{Severity, render};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::snapshot::Snapshot;
 
 use crate::alerts::alert_conditions::config_files;
@@ -38,7 +39,7 @@ fn compare(configs: [MemoryFiles; 2], answer_counts: Option<&BTreeMap<Arc<str>, 
         zones: &[],
         format_record: &render::format_record,
     };
-    ChangeReport::new(&side(0), &side(1), answer_counts)
+    ChangeReport::new(&side(0), &side(1), answer_counts, &mut MapOverlays::new(side(1).locations))
 }
 
 /// Reports a change of `spread_answers` for a service that uses `clusters`.

@@ -12,9 +12,9 @@ pub use self::demand::DemandModel;
 use super::assignment::{
     AssignedSlots, ClientAssignment, RouteAssignments, SlotAssigner, compute_node_shares,
 };
-use super::client_ranges::ClientRanges;
 use super::client_weights::{ClientShare, ClientWeights, SlotSource};
 use super::flow::{ClientFlow, added_cost_ms};
+use super::map_overlay::MapOverlays;
 use super::report::{
     ClusterLoadImpact, DegradedCluster, ImpactReport, ImpactScore, NodeShare, QueryImpact, ServiceImpact,
     ShareBreakdown, causes_overload,
@@ -98,15 +98,19 @@ impl<'s> ImpactBaseline<'s> {
 
     /// Builds the baseline of another configuration, in which each client causes the same load as in `self`. `new`
     /// would derive the load from that configuration's own capacities. Ignores a server's answer counts.
-    pub fn build_comparable<'o>(&self, other: &'o Snapshot, locations: &LocationTable) -> ImpactBaseline<'o> {
+    pub fn build_comparable<'o>(
+        &self,
+        other: &'o Snapshot,
+        overlays: &mut MapOverlays<'_>,
+    ) -> ImpactBaseline<'o> {
         let find_weights = |map: &RoutingMap, ecs: bool| {
             let mut groups = self.groups.iter();
             let same = groups
                 .find(|group| group.route.ecs == ecs && is_same_map(group.map(&self.before.plan), map))?;
             Some(Arc::clone(&same.weights))
         };
-        let mut baseline = ImpactBaseline::with_cached_weights(other, locations, find_weights);
-        baseline.copy_demand_from(self, locations);
+        let mut baseline = ImpactBaseline::with_cached_weights(other, overlays.locations, find_weights);
+        baseline.copy_demand_from(self, overlays);
         baseline
     }
 
@@ -122,8 +126,7 @@ impl<'s> ImpactBaseline<'s> {
         let mut groups: Vec<BaselineGroup<'s>> = Vec::new();
         let mut service_count = 0;
         let mut group_indexes: HashMap<(ChoiceKey, bool), usize> = HashMap::new();
-        let mut ranges =
-            IpFamily::ALL.map(|family| ClientRanges::new(family, located_ranges(family, locations)));
+        let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
         let clients = sample_clients(&ranges);
         let mut rtt_cache = HashMap::new();
 
@@ -148,9 +151,8 @@ impl<'s> ImpactBaseline<'s> {
                 let slot_source =
                     if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
                 let map = plan.map(route.map);
-                find_weights(map, route.ecs).unwrap_or_else(|| {
-                    Arc::new(ClientWeights::new(&map.policy_map, slot_source, &mut ranges))
-                })
+                find_weights(map, route.ecs)
+                    .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, &ranges)))
             });
             let assignments = RouteAssignments::new(before, route, weights);
             let weights = Arc::clone(weights);

@@ -1,13 +1,15 @@
 //! Computes the share of clients in each ranked list and slot of a map.
 
-use super::client_ranges::{ClassClients, ClientRanges};
-use crate::steering::address_weights::{count_clients, last_key_in_prefix};
-use crate::steering::compile::PolicyMap;
+use crate::steering::address_weights::{
+    count_clients, count_clients_in_ranges, for_each_run_part, last_key_in_prefix,
+};
+use crate::steering::compile::{PolicyMap, SCOPE_MIN_V6};
 use crate::steering::shares::bucket_fraction;
 use crate::steering::slots::{
     RESOLVER_PREFIX_LEN_V4, RESOLVER_PREFIX_LEN_V6, SLOTS, node_slot_v4, node_slot_v6, slot_of,
 };
 use crate::topology::cluster::IpFamily;
+use crate::topology::geo::prefix_map::runs::prefix_len_in_run;
 
 /// A list with more clients than fit into this many networks counts as spread evenly over the slots. The
 /// standard error for half of the slots is then at most 0.2% of the list's clients. Hashing every network would
@@ -66,20 +68,21 @@ pub enum SlotSource {
 }
 
 impl ClientWeights {
+    /// `ranges` are the [located ranges](crate::steering::address_weights::located_ranges) of each family.
     pub(super) fn new(
         policy_map: &PolicyMap,
         slot_source: SlotSource,
-        ranges: &mut [ClientRanges; 2],
+        ranges: &[Vec<(u64, u64)>; 2],
     ) -> ClientWeights {
         let mut lists = vec![[ClientShare::default(); SLOTS as usize]; policy_map.lists.len()];
         let mut has_clients = [false; 2];
         for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
-            let by_list = ranges.group_by_list(policy_map);
-            let total: f64 = by_list.values().flatten().map(|class| class.count).sum();
+            let total = count_clients_in_ranges(family, ranges);
             has_clients[family as usize] = total > 0.0;
 
-            for (list, classes) in by_list {
-                let counts = SlotCounter { policy_map, slot_source, family }.count_by_slot(&classes);
+            let by_list = SlotCounter { policy_map, slot_source, family }.count_by_list(ranges, total);
+            for (clients, list) in by_list.iter().zip(0..).filter(|(clients, _)| clients.total > 0.0) {
+                let counts = clients.by_slot.unwrap_or([clients.total / f64::from(SLOTS); SLOTS as usize]);
                 for (buckets, list) in policy_map.bucket_lists(list) {
                     for (share, count) in lists[list as usize].iter_mut().zip(counts) {
                         *share.family_mut(family) = count * bucket_fraction(&buckets) / total;
@@ -106,36 +109,61 @@ struct SlotCounter<'m> {
     family: IpFamily,
 }
 
-impl SlotCounter<'_> {
-    fn count_by_slot(&self, classes: &[&ClassClients]) -> [f64; SLOTS as usize] {
-        let total: f64 = classes.iter().map(|class| class.count).sum();
-        let largest_network = count_clients(self.family, 0, last_key_in_prefix(0, self.min_prefix_len()));
-        if total > largest_network * f64::from(NETWORKS_MAX) {
-            return [total / f64::from(SLOTS); SLOTS as usize];
-        }
+#[derive(Clone)]
+struct ListClients {
+    total: f64,
+    /// `None` above [`NETWORKS_MAX`].
+    by_slot: Option<[f64; SLOTS as usize]>,
+}
 
-        let mut counts = [0.0; SLOTS as usize];
-        for &(mut first, last) in classes.iter().flat_map(|class| &class.ranges) {
-            loop {
-                let (prefix_len, valid_until) = self.find_hashed_prefix_len(first);
-                let end = valid_until.min(last);
-                self.count_networks(first, end, prefix_len, &mut counts);
-                if end == last {
-                    break;
-                }
-                first = end + 1;
+impl SlotCounter<'_> {
+    /// `total` is the number of clients in `ranges`.
+    fn count_by_list(&self, ranges: &[(u64, u64)], total: f64) -> Vec<ListClients> {
+        let largest_network = count_clients(self.family, 0, last_key_in_prefix(0, self.min_prefix_len()));
+        let max_count = largest_network * f64::from(NETWORKS_MAX);
+
+        let empty = ListClients { total: 0.0, by_slot: Some([0.0; SLOTS as usize]) };
+        let mut lists = vec![empty; self.policy_map.lists.len()];
+        // The map's weights show in advance which lists will reach the limit, unless `ranges` come from other GeoIP data.
+        let weights = &self.policy_map.unsplit_list_weights()[self.family as usize];
+        for (clients, weight) in lists.iter_mut().zip(weights.iter()) {
+            if weight * total > max_count {
+                clients.by_slot = None;
             }
         }
-        counts
+
+        let runs = self.policy_map.prefix_map(self.family).runs();
+        for_each_run_part(runs, ranges, |list, run, (first, last)| {
+            let clients = &mut lists[list as usize];
+            clients.total += count_clients(self.family, first, last);
+            if clients.total > max_count {
+                clients.by_slot = None;
+            } else if let Some(counts) = &mut clients.by_slot {
+                self.count_networks(run, (first, last), counts);
+            }
+        });
+        lists
     }
 
-    fn count_networks(&self, mut first: u64, last: u64, prefix_len: u8, counts: &mut [f64; SLOTS as usize]) {
+    /// `first..=last` is a part of `run`.
+    fn count_networks(
+        &self,
+        run: (u64, u64),
+        (mut first, last): (u64, u64),
+        counts: &mut [f64; SLOTS as usize],
+    ) {
+        let min_prefix_len = self.min_prefix_len();
         loop {
-            let end = last_key_in_prefix(first, prefix_len).min(last);
+            let prefix_len = match self.slot_source {
+                SlotSource::ClientSubnet => prefix_len_in_run(first, run).max(min_prefix_len),
+                SlotSource::ResolverAddress => min_prefix_len,
+            };
             let node_slot = match self.family {
                 IpFamily::V4 => node_slot_v4((first >> 32) as u32, prefix_len),
                 IpFamily::V6 => node_slot_v6(first, prefix_len),
             };
+
+            let end = last_key_in_prefix(first, prefix_len).min(last);
             counts[usize::from(slot_of(node_slot))] += count_clients(self.family, first, end);
             if end == last {
                 break;
@@ -144,23 +172,12 @@ impl SlotCounter<'_> {
         }
     }
 
-    /// Returns the length of the network around `key` whose clients share a slot, and a later key up to which that
-    /// length stays the same.
-    fn find_hashed_prefix_len(&self, key: u64) -> (u8, u64) {
-        let entry = match (self.slot_source, self.family) {
-            (SlotSource::ResolverAddress, _) => return (self.min_prefix_len(), u64::MAX),
-            (SlotSource::ClientSubnet, IpFamily::V4) => self.policy_map.lookup_v4((key >> 32) as u32),
-            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.lookup_v6(key),
-        };
-        (entry.scope_len, last_key_in_prefix(key, entry.prefix_len))
-    }
-
     fn min_prefix_len(&self) -> u8 {
         match (self.slot_source, self.family) {
             (SlotSource::ResolverAddress, IpFamily::V4) => RESOLVER_PREFIX_LEN_V4,
             (SlotSource::ResolverAddress, IpFamily::V6) => RESOLVER_PREFIX_LEN_V6,
             (SlotSource::ClientSubnet, IpFamily::V4) => self.policy_map.spread.ipv4,
-            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.spread.ipv6,
+            (SlotSource::ClientSubnet, IpFamily::V6) => self.policy_map.spread.ipv6.max(SCOPE_MIN_V6),
         }
     }
 }
@@ -210,14 +227,14 @@ mod tests {
         }
     }
 
-    fn client_ranges(v4: &[(u32, u32)]) -> [ClientRanges; 2] {
+    fn client_ranges(v4: &[(u32, u32)]) -> [Vec<(u64, u64)>; 2] {
         let ranges = v4.iter().map(|&(start, location_id)| LocationRange { start, location_id });
         let locations = LocationTable {
             locations: vec![Default::default(); 2],
             v4: ranges.collect::<Vec<_>>().into(),
             ..LocationTable::new_empty()
         };
-        IpFamily::ALL.map(|family| ClientRanges::new(family, located_ranges(family, &locations)))
+        IpFamily::ALL.map(|family| located_ranges(family, &locations))
     }
 
     fn list_share(weights: &ClientWeights, list: usize) -> ClientShare {
@@ -230,12 +247,9 @@ mod tests {
     #[test]
     fn counts_only_geolocated_public_addresses() {
         // The range from 16.0.0.0 to 48.0.0.0 is geolocated: half below 32.0.0.0, half above.
-        let mut ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
-        let weights = ClientWeights::new(
-            &two_list_map(SpreadPrefixLen::default()),
-            SlotSource::ClientSubnet,
-            &mut ranges,
-        );
+        let ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
+        let weights =
+            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
         let [first, second] = [0, 1].map(|list| list_share(&weights, list));
         assert!((first.v4 - 0.5).abs() < 1e-9 && (second.v4 - 0.5).abs() < 1e-9, "{first:?} {second:?}");
         // No IPv6 address is geolocated, so all of 2000::/3 counts except a few small blocks. Half of it is
@@ -243,25 +257,18 @@ mod tests {
         assert!((first.v6 - 0.5).abs() < 1e-4 && (first.v6 + second.v6 - 1.0).abs() < 1e-9);
         assert_eq!(weights.has_clients, [true, true]);
         // 10.0.0.0/8 is geolocated too, but private.
-        let mut private =
-            client_ranges(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
-        let weights = ClientWeights::new(
-            &two_list_map(SpreadPrefixLen::default()),
-            SlotSource::ClientSubnet,
-            &mut private,
-        );
+        let private = client_ranges(&[(0, 0), (10 << 24, 1), (11 << 24, 0), (40 << 24, 1), (41 << 24, 0)]);
+        let weights =
+            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &private);
         assert_eq!((list_share(&weights, 0).v4, list_share(&weights, 1).v4.round()), (0.0, 1.0));
     }
 
     #[test]
     fn each_network_counts_toward_its_slot() {
         // 40.0.0.0/15 contains two /16s, and /16 is the policy's spread.
-        let mut ranges = client_ranges(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
-        let weights = ClientWeights::new(
-            &two_list_map(SpreadPrefixLen::default()),
-            SlotSource::ClientSubnet,
-            &mut ranges,
-        );
+        let ranges = client_ranges(&[(0, 0), (40 << 24, 1), (40 << 24 | 2 << 16, 0)]);
+        let weights =
+            ClientWeights::new(&two_list_map(SpreadPrefixLen::default()), SlotSource::ClientSubnet, &ranges);
         let mut slots = [0.0; SLOTS as usize];
         for second in [0, 1] {
             slots[usize::from(slot_of(node_slot_v4(40 << 24 | second << 16, 16)))] += 0.5;
@@ -273,9 +280,33 @@ mod tests {
         let weights = ClientWeights::new(
             &two_list_map(SpreadPrefixLen::default()),
             SlotSource::ResolverAddress,
-            &mut ranges,
+            &ranges,
         );
         assert!(weights.lists[1].iter().filter(|share| share.v4 > 0.0).count() > 60);
+    }
+
+    #[test]
+    fn slots_of_a_fragmented_map_agree_with_lookups() {
+        let runs = (0..400)
+            .map(|index: u64| (ipv4_key([40, 0, 0, 0]) + ((index * index / 7) << 40), index as u32 % 2));
+        let mut runs: Vec<(u64, u32)> = [(0, 1)].into_iter().chain(runs).collect();
+        runs.dedup_by_key(|run| run.0);
+        let map = PolicyMap { v4: PrefixMap::new(runs, 24), ..two_list_map(SpreadPrefixLen::default()) };
+        let first = 40 << 24 | 3 << 8;
+        let end = first + (30_000 << 8);
+        let ranges = client_ranges(&[(0, 0), (first, 1), (end, 0)]);
+
+        let mut expected = [[0.0; SLOTS as usize]; 2];
+        for subnet in (first..end).step_by(256) {
+            let entry = map.lookup_v4(subnet);
+            let slot = slot_of(node_slot_v4(subnet, entry.scope_len));
+            expected[entry.list as usize][usize::from(slot)] += 1.0 / 30_000.0;
+        }
+
+        let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &ranges);
+        for (share, expected) in weights.lists.iter().flatten().zip(expected.as_flattened()) {
+            assert!((share.v4 - expected).abs() < 1e-9, "{share:?} instead of {expected}");
+        }
     }
 
     #[test]
@@ -285,8 +316,8 @@ mod tests {
         let separate = [PolicyMap { v4, ..first.clone() }, first];
         let shared = share_tries(separate.iter().map(|map| Some(map.clone().into()))).unwrap();
 
-        let mut ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
-        let mut weigh = |map| ClientWeights::new(map, SlotSource::ClientSubnet, &mut ranges);
+        let ranges = client_ranges(&[(0, 0), (16 << 24, 1), (48 << 24, 0)]);
+        let weigh = |map| ClientWeights::new(map, SlotSource::ClientSubnet, &ranges);
         assert_ne!(weigh(&shared[0]), weigh(&shared[1]));
         for (separate, shared) in separate.iter().zip(&shared) {
             assert_eq!(weigh(separate), weigh(shared));
@@ -302,9 +333,8 @@ mod tests {
             let starts = (0..count).map(|index: u64| 0x2a00 << 48 | index << 35);
             let v6 = starts.clone().map(|first| network(first, 32)).chain([network(small, 48)]).collect();
             let map = two_list_map(SpreadPrefixLen::default());
-            let mut ranges =
-                [ClientRanges::new(IpFamily::V4, Vec::new()), ClientRanges::new(IpFamily::V6, v6)];
-            let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &mut ranges);
+            let ranges = [Vec::new(), v6];
+            let weights = ClientWeights::new(&map, SlotSource::ClientSubnet, &ranges);
 
             let networks = starts.flat_map(|first| (0..256).map(move |index| first | index << 24));
             let in_lower_half = networks.filter(|key| slot_of(node_slot_v6(*key, 40)) < 32).count();

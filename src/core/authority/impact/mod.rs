@@ -2,7 +2,6 @@
 //! before and after.
 //!
 //! ```text
-//! client_ranges     the clients' address ranges, by ranked list
 //! client_weights    the share of a map's clients in each ranked list and slot (by geolocated address space)
 //! cluster_sizes     how many clients a cluster has, judging by its size
 //! map_overlay       which ranked list each client has in two versions of a map
@@ -34,7 +33,6 @@ mod assignment;
 pub mod baseline;
 pub mod change;
 pub mod client_locations;
-mod client_ranges;
 pub mod client_weights;
 pub mod clients;
 mod cluster_sizes;
@@ -45,7 +43,7 @@ pub mod drained_nodes;
 pub mod estimate;
 mod flow;
 pub mod last_resort;
-mod map_overlay;
+pub mod map_overlay;
 mod percentiles;
 pub mod removals;
 pub mod report;

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hashbrown::HashMap;
 
-use super::client_ranges::ClientRanges;
 use crate::authority::plan::{Plan, ServiceRoute};
 use crate::steering::path_cost::PathCosts;
 use crate::topology::cluster::{ClusterId, IpFamily};
@@ -27,10 +26,10 @@ pub(super) struct RttSample {
 }
 
 /// Returns clients at even distances across the ranges of each family.
-pub(super) fn sample_clients(ranges: &[ClientRanges; 2]) -> Vec<SampledClient> {
+pub(super) fn sample_clients(ranges: &[Vec<(u64, u64)>; 2]) -> Vec<SampledClient> {
     let size = |(first, last): &(u64, u64)| u128::from(last - first) + 1;
     let mut clients = Vec::new();
-    for &ClientRanges { family, ref ranges, .. } in ranges {
+    for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
         let step = ranges.iter().map(size).sum::<u128>().div_ceil(CLIENTS_PER_FAMILY);
         let mut offset = step / 2;
         for range in ranges {

@@ -1,6 +1,5 @@
 //! Sets of clients that match a `from` clause, weighted by address space.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::spec::has_geo_criteria;
@@ -102,14 +101,14 @@ impl ClientSet {
     pub(super) fn partition_by_list(&self, map: &PolicyMap) -> Vec<ClientPartition> {
         // By list and family: the number of clients, the size of their largest range, and a key in that
         // range.
-        let mut lists: BTreeMap<u32, [(f64, f64, u64); 2]> = BTreeMap::new();
+        let mut lists = vec![[(0.0, 0.0, 0); 2]; map.lists.len()];
         let mut totals = [0.0; 2];
         for family in IpFamily::ALL {
             let index = family as usize;
             for_each_list_range(map, family, &self.0[index], |list, first, last| {
                 for (parts, list) in map.bucket_lists(list) {
                     let count = count_clients(family, first, last) * bucket_fraction(&parts);
-                    let (sum, largest, key) = &mut lists.entry(list).or_default()[index];
+                    let (sum, largest, key) = &mut lists[list as usize][index];
                     *sum += count;
                     totals[index] += count;
                     if count > *largest {
@@ -133,7 +132,7 @@ impl ClientSet {
             };
             ClientPartition { list, share: share.sum::<f64>() / families, example }
         };
-        lists.into_iter().map(partition).collect()
+        (0..).zip(lists).filter(|(_, [v4, v6])| v4.0 + v6.0 > 0.0).map(partition).collect()
     }
 }
 

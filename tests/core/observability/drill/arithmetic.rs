@@ -6,6 +6,7 @@ use super::{assert_near, geofeed_locations, predict_impact, small_plan, snapshot
 use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::snapshot::Snapshot;
 
@@ -86,7 +87,7 @@ fn predict_loads(old: &Platform, new: &Platform) -> Vec<f64> {
     let before = Snapshot::all_up(old.compile());
     let after = Snapshot::all_up(new.compile());
     let baseline = ImpactBaseline::new(&before, &locations, &DemandModel::ClusterSize, PEAK);
-    let comparable = baseline.build_comparable(&after, &locations);
+    let comparable = baseline.build_comparable(&after, &mut MapOverlays::new(&locations));
     comparable.cluster_loads(&after)
 }
 

@@ -13,6 +13,7 @@ use crate::support::sim_server::SimServer;
 use steerdns_config::diagnostic::render;
 use steerdns_core::authority::impact::baseline::{DemandModel, ImpactBaseline};
 use steerdns_core::authority::impact::change::{ChangeReport, DiffSide};
+use steerdns_core::authority::impact::map_overlay::MapOverlays;
 use steerdns_core::authority::impact::route_succession::find_dropped_services;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
@@ -143,7 +144,7 @@ fn each_client_keeps_its_demand_in_a_new_version() {
         ([100, 20], "share = { own = 75, fra = 25 }", [54.0, 18.0]),
     ] {
         let new = Snapshot::all_up(two_sites(capacities, policy, ""));
-        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        let loads = baseline.build_comparable(&new, &mut MapOverlays::new(&locations)).cluster_loads(&new);
         assert_near(loads[SIN], expected[SIN]);
         assert_near(loads[FRA], expected[FRA]);
     }
@@ -158,7 +159,7 @@ fn compare(old: Arc<Plan>, new: Arc<Plan>) -> ChangeReport {
         zones: &[],
         format_record: &render::format_record,
     });
-    ChangeReport::new(&old, &new, None)
+    ChangeReport::new(&old, &new, None, &mut MapOverlays::new(new.locations))
 }
 
 #[test]
@@ -240,7 +241,7 @@ fn load_of_a_removed_service_follows_the_query_or_a_rename_or_is_reported_as_dro
         let plan = small_plan_with_records(&clusters, &format!("{play}{added}"), &format!("{records}\n"));
         let new = Snapshot::all_up(plan);
 
-        let loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        let loads = baseline.build_comparable(&new, &mut MapOverlays::new(&locations)).cluster_loads(&new);
         assert_near(loads[SIN], expected[SIN]);
         assert_near(loads[FRA], expected[FRA]);
 
@@ -273,7 +274,8 @@ fn renamed_services_keep_their_own_loads_in_any_order() {
         services.sort();
         let new = Snapshot::all_up(small_plan(&clusters, &services.concat()));
 
-        let new_loads = baseline.build_comparable(&new, &locations).cluster_loads(&new);
+        let new_loads =
+            baseline.build_comparable(&new, &mut MapOverlays::new(&locations)).cluster_loads(&new);
         assert_near(new_loads[SIN], loads[SIN]);
         assert_near(new_loads[FRA], loads[FRA]);
     }

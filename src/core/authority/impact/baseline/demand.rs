@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{BaselineGroup, ImpactBaseline};
-use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
+use crate::authority::impact::assignment::{ClientAssignment, assign_slot, iter_slots};
 use crate::authority::impact::cluster_sizes::{
     estimate_sizes, fill_fraction, find_filled_cluster, find_reference_clusters,
 };
-use crate::authority::impact::map_overlay::for_each_overlap;
+use crate::authority::impact::map_overlay::MapOverlays;
 use crate::authority::impact::route_succession::{is_same_map, pair_routes};
 use crate::authority::plan::{Plan, RouteRole, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::steering::address_weights::{count_clients, located_ranges};
-use crate::steering::slots::SLOTS;
-use crate::topology::cluster::{ClusterId, IpFamily};
-use crate::topology::geo::location_table::LocationTable;
+use crate::topology::cluster::ClusterId;
 
 /// How clients are weighted. Each service is also weighted by its `demand`.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,14 +32,6 @@ pub(super) enum DemandBasis {
     Addresses,
     ClusterSize,
     Queries,
-}
-
-/// A result of [`average_rates`], which is slow. Services and address families mostly share their maps and rates.
-struct TranslatedRates {
-    /// The indexes of the old and the new map.
-    maps: [u16; 2],
-    old: Vec<f64>,
-    new: Vec<f64>,
 }
 
 impl ImpactBaseline<'_> {
@@ -86,7 +75,7 @@ impl ImpactBaseline<'_> {
 
     /// Gives each client the demand that it has in `old`. A new name or address family, or another `demand`, adds no clients,
     /// and so changes no load.
-    pub(super) fn copy_demand_from(&mut self, old: &ImpactBaseline<'_>, locations: &LocationTable) {
+    pub(super) fn copy_demand_from(&mut self, old: &ImpactBaseline<'_>, overlays: &mut MapOverlays<'_>) {
         let inherited = self.inherit_demand(old);
         for (group, sources) in self.groups.iter_mut().zip(&inherited) {
             group.demand = sources.values().sum();
@@ -95,11 +84,9 @@ impl ImpactBaseline<'_> {
         self.load_per_demand = old.load_per_demand;
         if old.basis == DemandBasis::ClusterSize {
             self.basis = DemandBasis::ClusterSize;
-            let ranges = IpFamily::ALL.map(|family| located_ranges(family, locations));
-            let mut cache = Vec::new();
             let before = self.before;
             for (group, sources) in self.groups.iter_mut().zip(&inherited) {
-                group.list_rates = old.translate_rates(group, sources, &before.plan, &ranges, &mut cache);
+                group.list_rates = old.translate_rates(group, sources, &before.plan, overlays);
             }
         }
         self.update_cluster_demand();
@@ -133,8 +120,7 @@ impl ImpactBaseline<'_> {
         new_group: &BaselineGroup<'_>,
         sources: &BTreeMap<usize, f64>,
         new_plan: &Plan,
-        ranges: &[Vec<(u64, u64)>; 2],
-        cache: &mut Vec<TranslatedRates>,
+        overlays: &mut MapOverlays<'_>,
     ) -> Vec<f64> {
         let old_plan = &*self.before.plan;
         let new_map = new_group.map(new_plan);
@@ -142,15 +128,8 @@ impl ImpactBaseline<'_> {
         let mut rates = vec![0.0; new_group.list_rates.len()];
         for (old_index, demand) in sources {
             let group = &self.groups[*old_index];
-            let maps = [group.route.map, new_group.route.map];
-            let cached = cache.iter().position(|entry| entry.maps == maps && entry.old == group.list_rates);
-            let index = cached.unwrap_or(cache.len());
-            if cached.is_none() {
-                let new = average_rates(&group.list_rates, [group.map(old_plan), new_map], ranges);
-                cache.push(TranslatedRates { maps, old: group.list_rates.clone(), new });
-            }
-
-            for (rate, translated) in rates.iter_mut().zip(&cache[index].new) {
+            let translated = average_rates(&group.list_rates, [group.map(old_plan), new_map], overlays);
+            for (rate, translated) in rates.iter_mut().zip(translated) {
                 *rate += translated * demand / new_group.demand;
             }
         }
@@ -281,8 +260,7 @@ impl BaselineGroup<'_> {
     /// Bit n of `slots` selects slot n.
     fn address_share(&self, list: usize, slots: u64) -> f64 {
         let shares = &self.weights.lists[list];
-        let selected = (0..SLOTS).filter(|slot| slots >> slot & 1 == 1);
-        selected.map(|slot| shares[usize::from(slot)].combined_share(self.weights.has_clients)).sum()
+        iter_slots(slots).map(|slot| shares[usize::from(slot)].combined_share(self.weights.has_clients)).sum()
     }
 
     /// Returns the share of the clients that get healthy nodes of `cluster`, weighted by their list rates.
@@ -299,18 +277,21 @@ impl BaselineGroup<'_> {
 }
 
 /// Returns, for each list of the `new` map, the mean rate that its clients have in the `old` one.
-fn average_rates(old_rates: &[f64], [old, new]: [&RoutingMap; 2], ranges: &[Vec<(u64, u64)>; 2]) -> Vec<f64> {
+fn average_rates(
+    old_rates: &[f64],
+    [old, new]: [&RoutingMap; 2],
+    overlays: &mut MapOverlays<'_>,
+) -> Vec<f64> {
     if is_same_map(old, new) {
         return old_rates.to_vec();
     }
 
     let mut shares = vec![0.0_f64; new.policy_map.lists.len()];
     let mut demands = shares.clone();
-    for (family, ranges) in IpFamily::ALL.into_iter().zip(ranges) {
-        let total: f64 = ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum();
-        let maps = [&old.policy_map, &new.policy_map];
-        for_each_overlap(family, maps, ranges, |[from, to], (first, last), fraction| {
-            let share = count_clients(family, first, last) * fraction / total;
+    for overlay in overlays.by_family() {
+        let total = overlay.total;
+        overlay.for_each_overlap([&old.policy_map, &new.policy_map], |[from, to], overlap, fraction| {
+            let share = overlap.count * fraction / total;
             shares[to as usize] += share;
             demands[to as usize] += share * old_rates[from as usize];
         });

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use super::map_overlay::MapOverlays;
 use super::report::{ShareBreakdown, WeightedPercentiles};
 use crate::authority::plan::effective_settings::{EffectiveSettings, SettingsSection};
 use crate::authority::snapshot::Snapshot;
@@ -199,8 +200,9 @@ impl ChangeReport {
         before: &DiffSide<'_>,
         after: &DiffSide<'_>,
         answer_counts: Option<&BTreeMap<Arc<str>, u64>>,
+        overlays: &mut MapOverlays<'_>,
     ) -> ChangeReport {
-        let mut moves = moves::compute_moves(before, after);
+        let mut moves = moves::compute_moves(before, after, overlays);
         if let Some(answer_counts) = answer_counts {
             add_query_shares(&mut moves, before, answer_counts);
         }

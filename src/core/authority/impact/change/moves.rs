@@ -9,7 +9,7 @@ use super::{ConfigMove, DiffSide, OriginShare, ServiceMoves, SpreadChange};
 use crate::authority::impact::assignment::{ClientAssignment, assign_slot};
 use crate::authority::impact::client_weights::{ClientShare, list_address_share};
 use crate::authority::impact::cluster_sizes::compute_size_factors;
-use crate::authority::impact::map_overlay::for_each_overlap;
+use crate::authority::impact::map_overlay::{MapOverlay, MapOverlays, Overlap};
 use crate::authority::impact::report::{ShareBreakdown, WeightedPercentiles};
 use crate::authority::impact::route_succession::{
     Continuation, RoutePair, is_same_map, pair_routes, steered_routes,
@@ -17,7 +17,7 @@ use crate::authority::impact::route_succession::{
 use crate::authority::plan::{ChoiceKey, RouteRole, RoutingMap, ServiceRoute};
 use crate::dns::wire::name::Name;
 use crate::dns::zone::record::rtype;
-use crate::steering::address_weights::{count_clients, located_ranges};
+use crate::steering::address_weights::count_clients;
 use crate::steering::path_cost::PathCosts;
 use crate::steering::rules::{Policy, RttRow};
 use crate::topology::cluster::{ClusterId, Inventory, IpFamily};
@@ -29,11 +29,11 @@ const ORIGINS_MAX: usize = 5;
 
 /// Covers the old names that still lead to a service. Services that give each client the same clusters share one
 /// entry.
-pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<ServiceMoves> {
-    let ranges = IpFamily::ALL.map(|family| located_ranges(family, after.locations));
-    let totals = IpFamily::ALL.map(|family| count_clients_in_ranges(family, &ranges[family as usize]));
-    let has_clients = totals.map(|total| total > 0.0);
-
+pub(super) fn compute_moves(
+    before: &DiffSide<'_>,
+    after: &DiffSide<'_>,
+    overlays: &mut MapOverlays<'_>,
+) -> Vec<ServiceMoves> {
     let records = before.zones.iter().flat_map(|(_, records)| records);
     let aliases: Vec<&Name> =
         records.filter(|record| record.rtype == rtype::CNAME).map(|record| &record.owner).collect();
@@ -89,11 +89,12 @@ pub(super) fn compute_moves(before: &DiffSide<'_>, after: &DiffSide<'_>) -> Vec<
             old_list_shares: vec![ClientShare::default(); old_assignments.len()],
             flows: BTreeMap::new(),
         };
-        for (family, ranges) in IpFamily::ALL.into_iter().zip(&ranges) {
-            let maps = [&old.policy_map, &new.policy_map];
-            for_each_overlap(family, maps, ranges, |lists, range, fraction| {
+        let has_clients = overlays.by_family().each_ref().map(|overlay| overlay.total > 0.0);
+        for overlay in overlays.by_family() {
+            let MapOverlay { family, total, .. } = *overlay;
+            overlay.for_each_overlap([&old.policy_map, &new.policy_map], |lists, overlap, fraction| {
                 // Scale the share down by scaling the total up.
-                sweep.compare_answers(family, lists, range, totals[family as usize] / fraction);
+                sweep.compare_answers(family, lists, overlap, total / fraction);
             });
         }
 
@@ -200,12 +201,6 @@ struct MoveGroupKey {
 
 /// A representative route of a group, and the record types of each service by name.
 type GroupedServices<'s> = (&'s ServiceRoute, BTreeMap<String, Vec<&'static str>>);
-
-/// Counts the clients (IPv4 addresses or IPv6 /48s) in inclusive ranges of keys, which are the leading 64
-/// bits of an address.
-fn count_clients_in_ranges(family: IpFamily, ranges: &[(u64, u64)]) -> f64 {
-    ranges.iter().map(|(first, last)| count_clients(family, *first, *last)).sum()
-}
 
 /// Determines which cluster serves each list, with cluster indexes that are comparable across both plans.
 struct DiffAssigner<'s> {
@@ -352,16 +347,17 @@ struct MapSweep<'s> {
 }
 
 impl MapSweep<'_> {
-    /// `from` and `to` index the range's old and new ranked lists. `total` is the family's client count.
-    fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], range: (u64, u64), total: f64) {
-        *self.old_list_shares[from as usize].family_mut(family) +=
-            count_clients(family, range.0, range.1) / total;
+    /// `from` and `to` index the old and new ranked lists of `clients`. `total` is the family's client count.
+    fn compare_answers(&mut self, family: IpFamily, [from, to]: [u32; 2], clients: &Overlap, total: f64) {
+        *self.old_list_shares[from as usize].family_mut(family) += clients.count / total;
 
         let old = &self.old_assignments[from as usize];
         let new = &self.new_assignments[to as usize];
         if old != new {
             for (key, fraction) in old.moves_to(new) {
-                self.add_range(family, key, from, range, total / fraction);
+                for range in &clients.ranges {
+                    self.add_range(family, key, from, *range, total / fraction);
+                }
             }
         }
     }

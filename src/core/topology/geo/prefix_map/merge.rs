@@ -56,11 +56,7 @@ impl PrefixMapMerger {
     }
 
     fn merge_runs(&mut self, runs: RunList) {
-        let member = GroupMember {
-            index: self.map_count,
-            prefix_count: runs.count_prefixes(),
-            values: Box::default(),
-        };
+        let member = GroupMember { index: self.map_count, values: Box::default() };
         if self.open.as_mut().is_some_and(|open| open.try_add(runs.iter(), &[member])) {
             self.map_count += 1;
         } else {
@@ -109,9 +105,8 @@ pub(crate) fn encode_maps(maps: impl Iterator<Item = PrefixMap>, writer: &mut Bi
     for MapGroup { trie, members } in batches.into_iter().map(MapGroup::new) {
         trie.encode(writer);
         writer.write_u32(members.len() as u32);
-        for GroupMember { index, prefix_count, values } in members {
+        for GroupMember { index, values } in members {
             writer.write_u32(index as u32);
-            writer.write_u64(prefix_count as u64);
             writer.write_u32(values.len() as u32);
             values.iter().for_each(|value| writer.write_u32(*value));
         }
@@ -122,9 +117,8 @@ pub(crate) fn encode_maps(maps: impl Iterator<Item = PrefixMap>, writer: &mut Bi
 pub(crate) fn decode_maps(reader: &mut BinaryReader<'_>) -> Option<Vec<PrefixMap>> {
     let decode_member = |reader: &mut BinaryReader<'_>| {
         let index = reader.read_u32()? as usize;
-        let prefix_count = reader.read_u64()? as usize;
         let values = (0..reader.read_u32()?).map(|_| reader.read_u32()).collect::<Option<_>>()?;
-        Some(GroupMember { index, prefix_count, values })
+        Some(GroupMember { index, values })
     };
     let groups = (0..reader.read_u32()?).map(|_| {
         let trie = PrefixMap::decode(reader)?;
@@ -144,7 +138,6 @@ struct MapGroup {
 struct GroupMember {
     /// The map's position among all maps.
     index: usize,
-    prefix_count: usize,
     /// The value of each class. Empty if the classes are the values.
     values: Box<[u32]>,
 }
@@ -165,7 +158,6 @@ impl MapGroup {
     fn new(maps: Vec<(usize, PrefixMap)>) -> MapGroup {
         let member = |(index, map): &(usize, PrefixMap)| GroupMember {
             index: *index,
-            prefix_count: map.prefix_count,
             values: map.view.as_ref().map(|view| view.values.clone()).unwrap_or_default(),
         };
         MapGroup { trie: maps[0].1.trie(), members: maps.iter().map(member).collect() }
@@ -232,7 +224,7 @@ fn ungroup(groups: Vec<MapGroup>) -> Vec<PrefixMap> {
     for MapGroup { trie, members } in groups {
         let map_count = members.len();
         let mut shared = None;
-        for GroupMember { index, prefix_count, values } in members {
+        for GroupMember { index, values } in members {
             let map = if values.is_empty() {
                 trie.clone()
             } else if map_count == 1 {
@@ -243,7 +235,7 @@ fn ungroup(groups: Vec<MapGroup>) -> Vec<PrefixMap> {
             } else {
                 let shared = shared.get_or_insert_with(|| Arc::new(SharedTrie::new(&trie, map_count)));
                 let view = TrieView::new(&trie, Arc::clone(shared), values);
-                PrefixMap { prefix_count, view: Some(view.into()), ..trie.clone() }
+                PrefixMap { view: Some(view.into()), ..trie.clone() }
             };
             maps.push((index, map));
         }
@@ -272,7 +264,7 @@ mod tests {
         for map in maps {
             let mut runs = RunList::default();
             map.prefixes().for_each(|prefix| runs.push(prefix.key, prefix.value));
-            assert_eq!(runs.count_prefixes(), map.prefix_count());
+            assert_eq!(map.count_prefixes(), map.prefixes().count());
             merger.add_runs(runs);
         }
         merger.finish()
@@ -295,7 +287,7 @@ mod tests {
                 assert_eq!((merged.get(key), merged.get_value(key)), (expected, expected.0), "{key:#x}");
             }
             assert!(merged.runs().eq(separate.runs()));
-            assert_eq!(merged.prefix_count(), separate.prefix_count());
+            assert_eq!(merged.count_prefixes(), separate.count_prefixes());
         }
     }
 

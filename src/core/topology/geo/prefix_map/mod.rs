@@ -35,12 +35,11 @@ const NODE_FANOUT: u32 = 1 << NODE_BITS;
 ///
 /// Clones share memory, and different maps can share one trie: see [`merge`].
 #[derive(Clone, derive_more::Debug)]
-#[debug("PrefixMap({prefix_count} prefixes)")]
+#[debug("PrefixMap({} nodes)", nodes.len())]
 pub struct PrefixMap {
     root: Arc<[RootEntry]>,
     nodes: Arc<[TrieNode]>,
     entries: RunTable,
-    prefix_count: usize,
     /// Translates the values of a trie that other maps share. `None` if the trie holds this map's own values.
     view: Option<Arc<TrieView>>,
 }
@@ -276,7 +275,6 @@ impl PrefixMap {
     /// Serializes this prefix trie to `writer` in the binary format that [`decode`](PrefixMap::decode) reads.
     /// Omits the view of a shared trie, which [`merge::encode_maps`] includes.
     pub(crate) fn encode(&self, writer: &mut BinaryWriter) {
-        writer.write_u64(self.prefix_count as u64);
         self.root.iter().for_each(|entry| writer.write_u32(entry.0));
         writer.write_u32(self.nodes.len() as u32);
         for TrieNode { first_run, first_child, runs_before, run_starts } in self.nodes.iter() {
@@ -310,7 +308,6 @@ impl PrefixMap {
             Some(numbers.iter().map(|bytes| convert(*bytes)).collect())
         }
 
-        let prefix_count = usize::try_from(reader.read_u64()?).ok()?;
         let root = read_table(reader, 1 << ROOT_BITS, |bytes| RootEntry(u32::from_le_bytes(bytes)))?;
 
         let count = reader.read_u32()?;
@@ -334,11 +331,7 @@ impl PrefixMap {
             2 => RunTable::Narrow(read_table(reader, count, u16::from_le_bytes)?),
             _ => RunTable::Wide(read_table(reader, count, u32::from_le_bytes)?),
         };
-        Some(PrefixMap { root, nodes, entries, prefix_count, view: None })
-    }
-
-    pub fn prefix_count(&self) -> usize {
-        self.prefix_count
+        Some(PrefixMap { root, nodes, entries, view: None })
     }
 
     /// Returns the heap memory, in bytes, that this map occupies. A shared trie counts in equal parts toward
@@ -363,7 +356,6 @@ pub(crate) struct PrefixMapBuilder {
     root: Vec<RootEntry>,
     nodes: Vec<TrieNode>,
     runs: RunTableBuilder,
-    prefix_count: usize,
     /// The unfinished nodes that contain the next prefix, outermost first.
     open: Vec<PartialNode>,
     /// Empty nodes whose allocations can be reused.
@@ -430,7 +422,6 @@ impl PrefixMapBuilder {
             root,
             nodes: Vec::new(),
             runs: RunTableBuilder::default(),
-            prefix_count: 0,
             open: Vec::new(),
             spare: Vec::new(),
         }
@@ -470,7 +461,6 @@ impl PrefixMapBuilder {
 
     /// Prefixes come in address order. Finishes every trie node that this one fills up.
     fn add_prefix(&mut self, key: u64, prefix_len: u8, value: u32) {
-        self.prefix_count += 1;
         // Number of nodes above the prefix: the smallest depth whose networks are no wider than the prefix.
         let depth = prefix_len.saturating_sub(ROOT_BITS).div_ceil(NODE_BITS);
         while self.open.len() < usize::from(depth) {
@@ -531,13 +521,7 @@ impl PrefixMapBuilder {
             "the ranges in the prefix map must cover the entire address space"
         );
         let entries = self.runs.finish();
-        PrefixMap {
-            root: self.root.into(),
-            nodes: self.nodes.into(),
-            entries,
-            prefix_count: self.prefix_count,
-            view: None,
-        }
+        PrefixMap { root: self.root.into(), nodes: self.nodes.into(), entries, view: None }
     }
 }
 
@@ -608,7 +592,7 @@ mod tests {
             prop_assert_eq!(map.runs().collect::<Vec<_>>(), merged_runs);
             let bytes = collect_bytes(|sink| BinaryWriter::stream(sink, |writer| map.encode(writer)));
             let decoded = PrefixMap::decode(&mut BinaryReader(&bytes)).unwrap();
-            prop_assert!(decoded.prefixes().eq(map.prefixes()) && decoded.prefix_count() == map.prefix_count());
+            prop_assert!(decoded.prefixes().eq(map.prefixes()));
         }
 
         // The prefixes cover the whole address space without gaps or overlaps.
@@ -624,7 +608,7 @@ mod tests {
                 count += 1;
             }
             prop_assert_eq!(next, None);
-            prop_assert_eq!(count, map.prefix_count());
+            prop_assert_eq!(count, map.count_prefixes());
         }
     }
 
@@ -640,7 +624,7 @@ mod tests {
     fn uniform_map_has_one_prefix() {
         let map = PrefixMap::new([(0, 7), (1 << 40, 7)], 24);
         assert_eq!((map.get_v4(0), map.get_v4(u32::MAX)), ((7, 0), (7, 0)));
-        assert_eq!(map.prefix_count(), 1);
+        assert_eq!(map.count_prefixes(), 1);
     }
 
     #[test]
@@ -651,7 +635,7 @@ mod tests {
         assert_eq!(map.get_v4(u32::from_be_bytes([203, 0, 113, 9])), (2, 24));
         assert_eq!(map.get_v4(u32::from_be_bytes([203, 0, 112, 9])), (1, 24));
         assert_eq!(map.get_v4(u32::from_be_bytes([8, 8, 8, 8])), (1, 1));
-        assert_eq!(map.prefix_count(), 25);
+        assert_eq!(map.count_prefixes(), 25);
     }
 
     #[test]

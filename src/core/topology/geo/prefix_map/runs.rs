@@ -10,6 +10,26 @@ impl PrefixMap {
     pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, u32)> {
         RunIter { map: self, next_root_key: Some(0), path: Vec::new(), previous: None }
     }
+
+    /// Reads the whole trie.
+    pub fn count_prefixes(&self) -> usize {
+        let mut count = 0;
+        let mut first = 0;
+        for (next, _) in self.runs().skip(1) {
+            count += count_run_prefixes(first, next - 1);
+            first = next;
+        }
+        count + count_run_prefixes(first, u64::MAX)
+    }
+}
+
+/// Splits the run in the middle of the smallest network that contains it. Each part needs one prefix per bit of its
+/// size, unless both halves are full.
+fn count_run_prefixes(first: u64, last: u64) -> usize {
+    let half_mask = u64::MAX >> 1 >> (first ^ last).leading_zeros();
+    let left = (!first & half_mask) + 1;
+    let right = (last & half_mask) + 1;
+    (left.count_ones() + right.count_ones()) as usize - usize::from(left & right > half_mask)
 }
 
 /// The runs of a map whose trie has not been built.
@@ -36,20 +56,13 @@ impl RunList {
     pub(crate) fn value_at(&self, key: u64) -> u32 {
         self.values[self.starts.partition_point(|start| *start <= key) - 1]
     }
+}
 
-    /// Returns the map's [`prefix_count`](PrefixMap::prefix_count).
-    pub(super) fn count_prefixes(&self) -> usize {
-        let lasts = self.starts.iter().skip(1).map(|next| next - 1).chain([u64::MAX]);
-        let count = |(first, last): (&u64, u64)| {
-            // Split the run in the middle of the smallest network that contains it. Each part needs one prefix
-            // per bit of its size, unless both halves are full.
-            let half_mask = u64::MAX >> 1 >> (first ^ last).leading_zeros();
-            let left = (!first & half_mask) + 1;
-            let right = (last & half_mask) + 1;
-            (left.count_ones() + right.count_ones()) as usize - usize::from(left & right > half_mask)
-        };
-        self.starts.iter().zip(lasts).map(count).sum()
-    }
+/// Returns the prefix length that [`PrefixMap::get`] has for `key`, given the inclusive bounds of its run.
+#[inline]
+pub(crate) fn prefix_len_in_run(key: u64, (first, last): (u64, u64)) -> u8 {
+    let len_without = |outside: u64| (key ^ outside).leading_zeros() as u8 + 1;
+    first.checked_sub(1).map_or(0, len_without).max(last.checked_add(1).map_or(0, len_without))
 }
 
 /// Splits the address space wherever the value of either map changes. Yields the first and last address of each
@@ -148,7 +161,7 @@ impl RunIter<'_> {
 impl Iterator for RunIter<'_> {
     type Item = (u64, u32);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<(u64, u32)> {
         loop {
             let (key, value) = self.next_leaf()?;
