@@ -12,6 +12,8 @@ const HOLD_DOWN: Duration = Duration::from_secs(30);
 const HOLD_DOWN_MAX: Duration = Duration::from_secs(600);
 /// The time after which a node with one of two workers broken has failed five regular probes.
 const FIVE_FAILURES_AFTER: Duration = Duration::from_secs(6);
+/// A playlist may pause for one segment plus 13 seconds, until it has had regular segments for five minutes.
+const STALL_LIMIT: Duration = Duration::from_secs(14);
 /// A cluster is flapping after this many failures within half an hour.
 const FLAP_THRESHOLD: usize = 3;
 const FLAP_WINDOW: Duration = Duration::from_secs(1800);
@@ -26,9 +28,16 @@ pub(crate) fn derive_problems(events: &[(Duration, ChaosEvent)], end: Duration) 
         let nodes: Vec<Vec<TimeInterval>> =
             (0..NODES).map(|node| node_down_intervals(events, cluster, node, end)).collect();
         for (node, failures) in nodes.iter().enumerate() {
-            problems.extend(failures.iter().enumerate().map(|(earlier_failures, failure)| {
-                node_down_problem(cluster, node, *failure, earlier_failures)
-            }));
+            let stall = ChaosEvent::SetState(cluster, node, NodeState::StalePlaylist);
+            for (earlier_failures, &(from, until)) in failures.iter().enumerate() {
+                let problem = node_down_problem(cluster, node, (from, until), earlier_failures);
+                if events.contains(&(from, stall)) {
+                    problems.push(ActualProblem { is_required: false, ..problem.clone() });
+                    problems.push(ActualProblem { from: from + STALL_LIMIT, ..problem });
+                } else {
+                    problems.push(problem);
+                }
+            }
         }
         for node in 0..NODES {
             let partial_failures = collect_intervals(events, end, |event| match event {
