@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::Semaphore;
 
 use super::command_output::redacted_first_line;
@@ -15,7 +15,7 @@ use super::deadline::ProbeDeadline;
 use super::error::ProbeError;
 use super::tcp::lacks_family;
 use super::{TargetProbeState, perfdata};
-use crate::subprocess::{CapturedOutput, OutputLimits, isolated_command, spawn_piped};
+use crate::subprocess::{CapturedOutput, OutputLimits, SubprocessPipes, isolated_command, spawn_piped};
 use steerdns_core::health::check::ExecCheck;
 use steerdns_core::health::probe_details::ProbeDetail;
 use steerdns_core::health::target::ProbeSpec;
@@ -82,11 +82,17 @@ pub(super) async fn probe_exec(
     let _slot = tokio::time::timeout(deadline.remaining() / 2, slots.acquire()).await.map_err(|_| {
         local_error(&format!("this health check has reached its limit of {limit} concurrent commands"))
     })?;
-    // The command's timeout starts when it gets its slot. A timeout is therefore the target's failure even
-    // after waiting for a slot, so when many targets fail at once, all of them are detected.
-    let mut output = CapturedOutput::default();
     let lacked_family = lacks_family(spec.probe_addr.ip());
-    let run_result = deadline.restart().run_step(LAYER, run_command(spec, check, &mut output)).await;
+    let (mut child, pipes) = start_command(spec, check, deadline).await?;
+
+    // The command's timeout starts only now. A timeout is therefore the target's failure even after a wait, so
+    // when many targets fail at once, all of them are detected. It kills the whole process group.
+    let mut output = CapturedOutput::default();
+    let exit = async {
+        let status = pipes.exchange_until(child.wait(), &[], OUTPUT_LIMITS, &mut output).await;
+        status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))
+    };
+    let run_result = deadline.restart().run_step(LAYER, exit).await;
     match &run_result {
         Err(ProbeError::Target(_)) => _ = target_state.consecutive_timeouts.fetch_add(1, Relaxed),
         _ => target_state.consecutive_timeouts.store(0, Relaxed),
@@ -208,18 +214,20 @@ fn local_error(message: &str) -> ProbeError {
     ProbeError::Local(super::error::sanitize_line(message.trim_end_matches([' ', ':'])))
 }
 
-/// Dropping the future kills the whole process group; `output` retains what was captured.
-async fn run_command(
+/// A slow start is a local error, because only this server's CPU and disk can cause it.
+async fn start_command(
     spec: &ProbeSpec,
     check: &ExecCheck,
-    output: &mut CapturedOutput,
-) -> Result<ExitStatus, ProbeError> {
-    let (mut child, pipes) = spawn_piped(build_command(spec, check)).await.map_err(|error| {
-        let program = check.command.first().map_or("", String::as_str);
-        local_error(&format!("cannot run `{program}`: {error}"))
-    })?;
-    let status = pipes.exchange_until(child.wait(), &[], OUTPUT_LIMITS, output).await;
-    status.map_err(|error| local_error(&format!("failed to wait for the command: {error}")))
+    deadline: &ProbeDeadline,
+) -> Result<(Child, SubprocessPipes), ProbeError> {
+    let program = check.command.first().map_or("", String::as_str);
+    match deadline.wait(spawn_piped(build_command(spec, check))).await {
+        Some(Ok(started)) => Ok(started),
+        Some(Err(error)) => Err(local_error(&format!("cannot run `{program}`: {error}"))),
+        None => Err(local_error(&format!(
+            "cannot start `{program}` {deadline}; check this server's CPU and disk"
+        ))),
+    }
 }
 
 /// Replaces each `${NAME}` in an argument with the variable's value. An IPv6 address gets brackets as the host of a URL.

@@ -201,6 +201,33 @@ async fn background_processes_do_not_delay_the_probe_and_are_killed() {
     wait_for_exit(&read_pids(&directory)).await;
 }
 
+/// Probes while the only thread that can start a command is busy for `delay`, or else until the probe has ended.
+fn probe_with_slow_start(script: &str, delay: Duration, timeout: Duration) -> String {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    let (_probe_running, probe_ended) = std::sync::mpsc::channel::<()>();
+    runtime.spawn_blocking(move || probe_ended.recv_timeout(delay));
+    runtime.block_on(probe_with_details(shell_check(script), dummy_addr(), timeout)).0
+}
+
+#[test]
+fn command_that_cannot_start_in_time_does_not_fail_its_node() {
+    let result = probe_with_slow_start("exit 0", LONG_TIMEOUT, Duration::from_millis(100));
+    assert!(result.starts_with("Local(\"cannot start `/bin/sh` within 100 ms"), "{result}");
+}
+
+#[test]
+fn command_that_starts_late_gets_its_whole_timeout_and_then_fails() {
+    let delay = Duration::from_millis(300);
+    let timeout = Duration::from_secs(5);
+    let started = Instant::now();
+    assert_eq!(
+        probe_with_slow_start("exec sleep 1000", delay, timeout),
+        "command: no response within 5000 ms"
+    );
+    assert!(started.elapsed() >= delay + timeout);
+}
+
 #[tokio::test]
 async fn concurrent_commands_are_limited() {
     let directory = tempfile::tempdir().unwrap();
