@@ -115,6 +115,13 @@ struct ConfigVersion {
     expectations: Vec<Expectation>,
 }
 
+#[derive(Clone, Copy)]
+enum VersionRole<'v> {
+    Old,
+    /// Reuses the unchanged parts of the old version.
+    New(EarlierLoad<'v>),
+}
+
 impl DiffArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.compare_versions().unwrap_or_else(report_failure)
@@ -122,12 +129,10 @@ impl DiffArgs {
 
     fn compare_versions(&self) -> Result<ExitCode, String> {
         let (mut old, base_note) = self.load_old_version()?;
-        let earlier = Some(old.as_earlier_load());
+        let role = VersionRole::New(old.as_earlier_load());
         let mut new = match &self.new {
-            Some(new) => self.load_version(new, earlier)?,
-            None => {
-                self.load_files(&self.config.path(), self.tree.as_deref(), local_file_system(), earlier)?
-            }
+            Some(new) => self.load_version(new, role)?,
+            None => self.load_files(&self.config.path(), self.tree.as_deref(), local_file_system(), role)?,
         };
         let server = ControlClient::new(self.config.explicit_path.clone());
         let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
@@ -200,7 +205,7 @@ impl DiffArgs {
 
     /// Nameservers reject an invalid commit, so its repair is compared with the last valid one. A note then says so.
     fn load_old_version(&self) -> Result<(ConfigVersion, Option<String>), String> {
-        let error = match self.load_version(&self.old, None) {
+        let error = match self.load_version(&self.old, VersionRole::Old) {
             Ok(version) => return Ok((version, None)),
             Err(error) if Path::new(&self.old).exists() => return Err(error),
             Err(error) => error,
@@ -208,7 +213,7 @@ impl DiffArgs {
 
         for generation in 1..=ANCESTORS_MAX {
             let ancestor = format!("{}~{generation}", self.old);
-            if let Ok(version) = self.load_version(&ancestor, None) {
+            if let Ok(version) = self.load_version(&ancestor, VersionRole::Old) {
                 let note = format!(
                     "`{}` is invalid, so the old version is `{ancestor}`, the last valid one",
                     self.old
@@ -220,15 +225,15 @@ impl DiffArgs {
     }
 
     /// `name` is a directory, a steerdns.toml, or a git revision.
-    fn load_version(&self, name: &str, earlier: Option<EarlierLoad<'_>>) -> Result<ConfigVersion, String> {
+    fn load_version(&self, name: &str, role: VersionRole<'_>) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
         let config = &self.config.path();
         let file = config.file_name().ok_or("--config must be the path of a file")?;
         if path.is_dir() {
-            return self.load_files(&path.join(file), None, local_file_system(), earlier);
+            return self.load_files(&path.join(file), None, local_file_system(), role);
         }
         if path.is_file() {
-            return self.load_files(path, None, local_file_system(), earlier);
+            return self.load_files(path, None, local_file_system(), role);
         }
         let directory = self.tree.as_deref().unwrap_or(parent_directory(config));
         let directory: PathBuf = fs::canonicalize(directory)
@@ -242,7 +247,7 @@ impl DiffArgs {
             Some(_) => (config.clone(), Some(&*directory)),
             None => (directory.join(file), None),
         };
-        self.load_files(&config, tree, revision_fs, earlier).map_err(|message| {
+        self.load_files(&config, tree, revision_fs, role).map_err(|message| {
             format!("cannot load the configuration at commit {}:\n{message}", revision.short_id())
         })
     }
@@ -396,13 +401,13 @@ impl ConfigVersion {
 }
 
 impl DiffArgs {
-    /// Files that come from a git repository are read from the working copy `tree`. `earlier_load` is `None` for the old version.
+    /// Files that come from a git repository are read from the working copy `tree`.
     fn load_files(
         &self,
         config: &Path,
         tree: Option<&Path>,
         disk: FileSystem<'_>,
-        earlier_load: Option<EarlierLoad<'_>>,
+        role: VersionRole<'_>,
     ) -> Result<ConfigVersion, String> {
         let zones = Cell::default();
         let expectations = Cell::default();
@@ -413,7 +418,7 @@ impl DiffArgs {
             let all = validated.expectations.iter().map(|raw| &raw.expectation);
             expectations.set(all.cloned().collect());
             // The results of the old version matter only if the new one has failures.
-            if earlier_load.is_none() {
+            if matches!(role, VersionRole::Old) {
                 skip_expectations(validated);
             }
             effective_settings.set(std::mem::take(&mut validated.effective_settings));
@@ -430,7 +435,10 @@ impl DiffArgs {
             working_copy: tree,
             find_active_copy: &|_| find_clone(config),
             adjust: &adjust,
-            earlier_load,
+            earlier_load: match role {
+                VersionRole::Old => None,
+                VersionRole::New(old) => Some(old),
+            },
             ..ConfigLoader::from_file_system(disk, config)
         }
         .load();

@@ -69,6 +69,7 @@ pub(super) enum PendingTries {
     Unbuilt([RunList; 2]),
     /// The map's prefix maps are merged with those of the other maps.
     Unmerged,
+    /// The map's prefix maps are used as they are.
     Final,
 }
 

@@ -183,7 +183,14 @@ impl ActivityIndex {
                 let subject = ActivitySubject::Alert(alert.alert, targets);
                 self.add_event(ActivityEvent { ms, kind: "alert".into(), message: alert.summary, subject });
             }
-            _ => {}
+            // `add_lines` skips these by their header.
+            HistoryEvent::Traffic { .. } | HistoryEvent::Move(_) | HistoryEvent::Countries(_) => {}
+            HistoryEvent::Server { .. }
+            | HistoryEvent::Skipped { .. }
+            | HistoryEvent::Damaged
+            | HistoryEvent::Path(_)
+            | HistoryEvent::Notification(_)
+            | HistoryEvent::Unknown => {}
         }
     }
 
