@@ -54,7 +54,7 @@ impl ServerStats {
             id: Arc::clone(&commit.id),
             modified: commit.is_modified,
         };
-        let overview = self.state.alerts.summarize_problems(snapshot, now, self.to_unix_time(now));
+        let overview = self.state.alerts.summarize_problems(&served, now, self.to_unix_time(now));
 
         let mut clusters = self.cluster_statuses(snapshot, &shares, now);
         for (id, bypass) in served.bypassed_clusters() {

@@ -8,6 +8,7 @@ use crate::support::sim_server::SimServer;
 use steerdns_core::observability::alert::active::ActiveAlerts;
 use steerdns_core::observability::alert::condition::batch::ConditionBatch;
 use steerdns_core::observability::alert::condition::evaluate::probe_lag_condition;
+use steerdns_core::observability::alert::condition::viewer_impact::ViewerImpactAnalyzer;
 
 /// Starts a simulation in which one of the two nodes of cluster sin is down for IPv4.
 fn start_with_failed_node() -> SimServer {
@@ -65,7 +66,8 @@ fn problem_line_follows_conditions_from_outside_the_snapshot() {
     let snapshot = Arc::new(sim.snapshot.clone());
     let line = || {
         let line = alerts.problem_line(&snapshot, sim.now, NOW).unwrap();
-        assert_eq!(line, alerts.summarize_problems(&snapshot, sim.now, NOW).one_line_summary());
+        let analyzer = ViewerImpactAnalyzer::new(&snapshot);
+        assert_eq!(line, alerts.summarize_problems(&analyzer, sim.now, NOW).one_line_summary());
         line
     };
     let first = line();

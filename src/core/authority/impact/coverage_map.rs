@@ -1,12 +1,13 @@
 //! Computes which cluster currently serves each part of the world, and where queries come from.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use hashbrown::HashMap;
 use serde::{Serialize, Serializer};
 
-use super::assignment::{ClientAssignment, assign_slot};
+use super::assignment::{ClientAssignment, SlotAssigner};
 use super::client_locations::{AreaPopulation, ClientLocations};
 use crate::authority::plan::ServiceRoute;
 use crate::authority::snapshot::{PoolSnapshot, Snapshot};
@@ -200,6 +201,7 @@ impl CoverageMap {
         let mut area_totals = vec![AreaTotals::default(); client_locations.areas().len()];
         let mut list_totals: HashMap<u32, AreaTotals> = HashMap::new();
         let mut best: HashMap<ClusterId, f64> = HashMap::new();
+        let assigner = SlotAssigner::new(snapshot, route);
         for population in populations {
             let list = &plan.map(route.map).policy_map.lists[population.list as usize];
             if let Some(first) = list.clusters.first() {
@@ -207,7 +209,7 @@ impl CoverageMap {
             }
             let list_totals = list_totals
                 .entry(population.list)
-                .or_insert_with(|| compute_list_totals(snapshot, route, (list, population.list)));
+                .or_insert_with(|| compute_list_totals(&assigner, (list, population.list)));
             area_totals[population.area as usize].add_clients(list_totals, population.share);
         }
 
@@ -230,7 +232,9 @@ impl CoverageMap {
             if let Some(cell) = area.cell {
                 let (countries, cell_totals) =
                     cells.entry(cell).or_insert_with(|| (Vec::new(), AreaTotals::default()));
-                countries.push(area.country);
+                if !countries.contains(&area.country) {
+                    countries.push(area.country);
+                }
                 cell_totals.merge_totals(totals);
             }
         }
@@ -275,8 +279,8 @@ impl CoverageMap {
             parts
         };
         let cell_coverage = cells.iter().map(|(cell, (countries, totals))| {
-            let is_one_country = countries.iter().all(|country| *country == countries[0]);
-            part(countries[0].filter(|_| is_one_country), Some(*cell), totals)
+            let country = if let [only] = countries[..] { only } else { None };
+            part(country, Some(*cell), totals)
         });
 
         CoverageMap {
@@ -310,15 +314,11 @@ fn unused_reason(pool: &PoolSnapshot, is_best: bool) -> UnusedReason {
 }
 
 /// Divides the clients of `list` among clusters, as fractions that add up to 1.
-fn compute_list_totals(
-    snapshot: &Snapshot,
-    route: &ServiceRoute,
-    (list, list_index): (&RankedList, u32),
-) -> AreaTotals {
+fn compute_list_totals(assigner: &SlotAssigner<'_>, list: (&RankedList, u32)) -> AreaTotals {
     let mut totals = AreaTotals::default();
-    let slot_share = 1.0 / f64::from(SLOTS);
-    for slot in 0..SLOTS {
-        let cluster = match assign_slot(snapshot.service_view(route), (list, list_index), slot).0 {
+    assigner.for_each_slot_range(list, u64::MAX, |slots, assignment, _| {
+        let slot_share = f64::from(slots.count_ones()) / f64::from(SLOTS);
+        let cluster = match assignment {
             ClientAssignment::Healthy(cluster) => Some(cluster),
             ClientAssignment::FailOpen(_) => {
                 totals.fail_open += slot_share;
@@ -330,7 +330,7 @@ fn compute_list_totals(
             }
         };
         *totals.by_cluster.entry(cluster).or_default() += slot_share;
-    }
+    });
     totals
 }
 

@@ -1,8 +1,10 @@
 //! Combines load reports into the load of each node and cluster, for the balancer, the alerts and all views.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use hashbrown::{HashMap, HashSet};
 
 use crate::authority::plan::Plan;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
@@ -46,7 +48,7 @@ impl<'a> NodeReports<'a> {
         let expiry = report_expiry(&snapshot.plan);
         let down_checks = find_down_checks(snapshot);
 
-        let mut nodes: HashMap<(&'a str, &'a str), NodeReport<'a>> = HashMap::new();
+        let mut nodes: HashMap<(&'a str, &'a str), NodeReport<'a>> = HashMap::with_capacity(loads.len());
         for load in loads {
             let check = load.check.as_deref().unwrap_or_default();
             let down_since = down_checks.get(&(&*load.cluster, &*load.node, check));

@@ -8,6 +8,7 @@ use super::condition::batch::{ConditionBatch, NodeConditionCache, are_batches_eq
 use super::condition::evaluate::{HealthConditions, evaluate_health};
 use super::condition::expiry::expiry_conditions;
 use super::condition::traffic_share::add_traffic_shares;
+use super::condition::viewer_impact::ViewerImpactAnalyzer;
 use super::condition::{AlertCondition, AlertKind};
 use super::manager::{AlertStage, AlertStages};
 use super::notification::Alert;
@@ -110,12 +111,13 @@ impl ActiveAlerts {
     /// `now` and `unix_time` must be the same moment.
     pub fn summarize_problems(
         &self,
-        snapshot: &Snapshot,
+        analyzer: &ViewerImpactAnalyzer<'_>,
         now: Instant,
         unix_time: Duration,
     ) -> ProblemSummary {
-        let (health, others) = self.collect_conditions(snapshot, now, unix_time);
-        ProblemSummary::new(snapshot, health.in_reporting_order().into_iter().chain(&others), &self.stages())
+        let (health, others) = self.collect_conditions(analyzer.snapshot, now, unix_time);
+        let conditions = health.in_reporting_order().into_iter().chain(&others);
+        ProblemSummary::from_analyzer(analyzer, conditions, &self.stages())
     }
 
     /// Returns `None` if all problems are informational. The result is cached. `now` and `unix_time` must be

@@ -1,14 +1,13 @@
 //! The state of nodes and clusters as shown by the dashboard, `status`, `nodes`, `top` and `/status`.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::condition::node_health::PoolEvaluation;
-use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::authority::snapshot::Snapshot;
 use crate::health::verdict::Verdict;
-use crate::topology::cluster::{Cluster, OverrideKind};
+use crate::topology::cluster::OverrideKind;
 
 /// The state of a node or cluster, as shown to operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
@@ -131,9 +130,10 @@ pub struct ClusterNodeStates {
 
 /// The result is indexed by cluster ID.
 pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
-    let clusters = snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools);
-    let mut is_used = vec![false; snapshot.pools.len()];
-    let mut addresses = HashMap::<_, Vec<DisplayState>>::new();
+    let clusters = &snapshot.plan.inventory.clusters;
+    let mut is_used = vec![false; clusters.len()];
+    let mut address_states: Vec<Vec<Vec<DisplayState>>> =
+        clusters.iter().map(|cluster| vec![Vec::new(); cluster.nodes.len()]).collect();
     for pool in PoolEvaluation::evaluate_all(snapshot) {
         let id = usize::from(pool.id.0);
         is_used[id] |= pool.is_used;
@@ -142,20 +142,20 @@ pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
                 true => Some(DisplayState::Starting),
                 false => pool.verdict(&member).map(DisplayState::from),
             };
-            addresses.entry((id, member.node_index)).or_default().extend(verdict);
+            address_states[id][member.node_index].extend(verdict);
         }
     }
-    let cluster_states = |(id, (cluster, pools)): (usize, (&Cluster, &Arc<ClusterPools>))| {
-        let draining = pools.targets.iter().filter(|target_state| target_state.health.self_report.drain);
-        let draining: HashSet<usize> =
-            draining.map(|target_state| usize::from(target_state.target.node)).collect();
-        let state = |node_index: usize| {
-            let override_kind =
-                pools.overrides.get(node_index).and_then(Option::as_ref).map(|effective| effective.kind);
-            let addresses = addresses.get(&(id, node_index)).map_or(&[][..], Vec::as_slice);
-            DisplayState::from_address_states(addresses, override_kind, draining.contains(&node_index))
-        };
-        ClusterNodeStates { is_used: is_used[id], states: (0..cluster.nodes.len()).map(state).collect() }
-    };
-    clusters.enumerate().map(cluster_states).collect()
+
+    let mut results = Vec::new();
+    for ((nodes, pools), is_used) in address_states.iter().zip(&snapshot.pools).zip(is_used) {
+        let draining = pools.targets.iter().filter(|state| state.health.self_report.drain);
+        let draining: HashSet<usize> = draining.map(|state| usize::from(state.target.node)).collect();
+        let states = nodes.iter().enumerate().map(|(index, addresses)| {
+            let effective = pools.overrides.get(index).and_then(Option::as_ref);
+            let override_kind = effective.map(|effective| effective.kind);
+            DisplayState::from_address_states(addresses, override_kind, draining.contains(&index))
+        });
+        results.push(ClusterNodeStates { is_used, states: states.collect() });
+    }
+    results
 }

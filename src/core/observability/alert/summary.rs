@@ -139,9 +139,17 @@ impl ProblemSummary {
         conditions: impl IntoIterator<Item = &'c AlertCondition>,
         stages: &AlertStages,
     ) -> ProblemSummary {
-        let (mut problems, mut index_by_key): (Vec<ActiveProblem>, HashMap<AlertKey, usize>) =
-            Default::default();
-        let analyzer = ViewerImpactAnalyzer::new(snapshot);
+        ProblemSummary::from_analyzer(&ViewerImpactAnalyzer::new(snapshot), conditions, stages)
+    }
+
+    pub(super) fn from_analyzer<'c>(
+        analyzer: &ViewerImpactAnalyzer<'_>,
+        conditions: impl IntoIterator<Item = &'c AlertCondition>,
+        stages: &AlertStages,
+    ) -> ProblemSummary {
+        let snapshot = analyzer.snapshot;
+        let mut problems: Vec<ActiveProblem> = Vec::new();
+        let mut index_by_key: HashMap<AlertKey, usize> = HashMap::new();
         let mut outages: HashMap<AlertKey, Vec<AlertText<'_>>> = HashMap::new();
         let mut all_down_reloads = BTreeSet::new();
 
@@ -178,7 +186,7 @@ impl ProblemSummary {
 
         let context = SummaryContext {
             snapshot,
-            analyzer: &analyzer,
+            analyzer,
             node_states: collect_node_states(snapshot),
             problems: &problems,
             all_down_reload: if all_down_reloads.len() == 1 {

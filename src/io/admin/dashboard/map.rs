@@ -273,7 +273,7 @@ pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     for pos in map.clusters.iter().map(cluster_position) {
         let mut nearest_use = [f64::INFINITY; HUE_COUNT];
         for (other, hue) in &assigned {
-            nearest_use[*hue] = nearest_use[*hue].min((other.0 - pos.0).hypot(other.1 - pos.1));
+            nearest_use[*hue] = nearest_use[*hue].min(vector_length(other.0 - pos.0, other.1 - pos.1));
         }
         let hue =
             (0..HUE_COUNT).rev().max_by(|a, b| nearest_use[*a].total_cmp(&nearest_use[*b])).unwrap_or(0);
@@ -282,13 +282,18 @@ pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     assigned.into_iter().map(|(_, hue)| hue).collect()
 }
 
+/// Several times faster than `hypot`, which guards against an overflow that map coordinates cannot cause.
+fn vector_length(x: f64, y: f64) -> f64 {
+    (x * x + y * y).sqrt()
+}
+
 fn separate_markers(markers: &mut [MapMarker]) {
     for _ in 0..SEPARATION_PASSES {
         for index in 1..markers.len() {
             let (before, rest) = markers.split_at_mut(index);
             for other in before {
                 let (x, y) = (rest[0].position.0 - other.position.0, rest[0].position.1 - other.position.1);
-                let distance = x.hypot(y).max(0.1);
+                let distance = vector_length(x, y).max(0.1);
                 let overlap = (rest[0].radius() + other.radius() + 4.0 - distance) / 2.0;
                 if overlap > 0.0 {
                     let (x, y) = (overlap * x / distance, overlap * y / distance);

@@ -38,11 +38,7 @@ async fn get_series(
         })?,
     };
     let request = SeriesRequest { range, cluster: query_param(query.as_deref(), "cluster") };
-    run_with_permit(&permits, move || {
-        Ok(serde_json::to_vec(&find_series(&backend, &request)?).unwrap_or_default())
-    })
-    .await
-    .map(json_response)
+    run_with_permit(&permits, move || Ok(find_series(&backend, &request)?.to_json())).await.map(json_response)
 }
 
 /// The name of a site selects all of its parts.

@@ -1,10 +1,12 @@
 //! Evaluates the nodes of a cluster under the check that services use: which are down, since when, and in
 //! which layer.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
+
+use hashbrown::HashMap;
 
 use super::AlertCondition;
 use crate::authority::plan::{Plan, RouteRole};
@@ -153,13 +155,11 @@ impl<'s> PoolEvaluation<'s> {
 
             let family = kind.family;
             let status = live.pool.status;
-            let target_states =
-                pools.targets.iter().filter(|target_states| target_states.target.family() == family);
-            let target_states = target_states
-                .map(|target_states| {
-                    ((target_states.target.check, target_states.target.member), target_states)
-                })
-                .collect();
+            let mut target_states = HashMap::with_capacity(pools.targets.len());
+            for state in pools.targets.iter().filter(|state| state.target.family() == family) {
+                target_states.insert((state.target.check, state.target.member), state);
+            }
+
             let pool_use = uses.get(&(id, check, family)).copied();
             evaluations.push(PoolEvaluation {
                 id,

@@ -157,7 +157,7 @@ impl From<String> for ViewerImpact {
 /// Computes the impact of conditions on viewers, for one snapshot.
 #[derive(Debug)]
 pub struct ViewerImpactAnalyzer<'s> {
-    snapshot: &'s Snapshot,
+    pub(crate) snapshot: &'s Snapshot,
     /// The impact on the viewers of each service group; computed on first use.
     group_impacts: OnceCell<Vec<ViewerImpact>>,
     failover_targets: OnceCell<FailoverTargets>,
