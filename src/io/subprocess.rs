@@ -12,7 +12,8 @@ use tokio::sync::Semaphore;
 use steerdns_core::base::processes::{COMMAND_PATH, ProcessGroupGuard};
 
 /// Limits the threads that a hung disk can block.
-static SPAWN_PERMITS: Semaphore = Semaphore::const_new(4);
+const MAX_CONCURRENT_SPAWNS: u32 = 4;
+static SPAWN_PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT_SPAWNS as usize);
 
 /// The first bytes of a program's stdout and stderr.
 #[derive(Default)]
@@ -49,11 +50,15 @@ pub(crate) fn isolated_command(program: &str) -> Command {
 /// Starts `command` in a process group of its own. Loading a program reads the disk, so another thread does that.
 pub(crate) async fn spawn_piped(command: Command) -> io::Result<(Child, SubprocessPipes)> {
     let permit = SPAWN_PERMITS.acquire().await;
-    let spawn = move || {
-        let _permit = permit;
-        spawn_piped_blocking(command)
-    };
-    tokio::task::spawn_blocking(spawn).await?
+    // If this future is dropped, the program is killed before the permit is released.
+    let (spawned, _permit) =
+        tokio::task::spawn_blocking(move || (spawn_piped_blocking(command), permit)).await?;
+    spawned
+}
+
+/// Waits for the programs that are being started. Each is killed if its [`spawn_piped`] was canceled.
+pub(crate) async fn wait_for_spawns() {
+    drop(SPAWN_PERMITS.acquire_many(MAX_CONCURRENT_SPAWNS).await);
 }
 
 fn spawn_piped_blocking(mut command: Command) -> io::Result<(Child, SubprocessPipes)> {

@@ -14,6 +14,7 @@ use super::resolve::LookupState;
 use super::stall_clock::StallClock;
 use super::target_state::TargetProbeState;
 use super::{ProbeOutput, run_until_result};
+use crate::subprocess::wait_for_spawns;
 use steerdns_core::health::check::HealthCheck;
 use steerdns_core::health::drill::DrilledNodes;
 use steerdns_core::health::probe_details::ProbeDetail;
@@ -62,7 +63,7 @@ pub enum ProberMessage {
 }
 
 /// Probes the targets in `lists`. Switches to each new list immediately; targets that remain keep their
-/// probes in flight. Returns when either channel is closed.
+/// probes in flight. When either channel is closed, cancels all probes and returns.
 ///
 /// A probe over `max_in_flight` is a local error. During a `drill`, probes of the affected nodes fail without
 /// being sent.
@@ -98,7 +99,7 @@ pub async fn run_prober(
     let mut work = prober.load_targets(&first);
     loop {
         if prober.execute_work(work, &publisher).and_then(|()| prober.send_report(&publisher)).is_err() {
-            return;
+            break;
         }
         if prober.in_flight.is_empty() {
             prober.clock.suspend();
@@ -111,7 +112,7 @@ pub async fn run_prober(
                     let list = lists.borrow_and_update().clone();
                     prober.load_targets(&list)
                 }
-                Err(_) => return,
+                Err(_) => break,
             },
             Some(joined) = prober.tasks.join_next_with_id() => prober.collect_finished(joined),
             Some(details) = prober.load_reads.join_next() => {
@@ -120,6 +121,9 @@ pub async fn run_prober(
             () = wait_for_next_batch(wakeup, &prober.start_permits) => prober.handle_timer(),
         };
     }
+
+    prober.tasks.shutdown().await;
+    wait_for_spawns().await;
 }
 
 async fn wait_for_next_batch(due: Instant, start_permits: &Semaphore) {

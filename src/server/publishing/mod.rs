@@ -167,6 +167,7 @@ impl PublishingTask {
 
         self.publish_last_snapshot();
         self.persist_verdicts(|verdicts, now| saver.save_all(verdicts, now));
+        self.prober.stop().await;
     }
 
     /// Publishes the snapshot from which the server answers during a handover.

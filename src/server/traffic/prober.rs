@@ -22,6 +22,8 @@ const REPORT_QUEUE_CAPACITY: usize = 16_384;
 const TASK_COUNT_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of finished tasks from which their memory, about a megabyte, is worth returning to the OS.
 const MIN_BURST_TASKS: usize = 128;
+/// How long a blocked prober can delay a shutdown or a handover.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle to the prober task. Dropping it ends the task.
 pub(crate) struct ProberHandle {
@@ -60,6 +62,13 @@ impl ProberHandle {
     /// Ends the task that runs the health checks, and starts a new one that runs those in `list`.
     pub(crate) fn restart(&mut self, list: ProbeList) {
         *self = ProberHandle::start(self.runtime.clone(), list, self.drill.clone(), self.max_in_flight);
+    }
+
+    /// Waits until the probes are canceled, so that no command of an `exec` check outlives the server.
+    pub(crate) async fn stop(mut self) {
+        drop(self.targets);
+        let until_closed = async { while self.reports.recv().await.is_some() {} };
+        let _ = tokio::time::timeout(STOP_TIMEOUT, until_closed).await;
     }
 }
 

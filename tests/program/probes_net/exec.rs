@@ -11,7 +11,9 @@ use steerdns_io::probe::check_state::SharedCheckState;
 use steerdns_io::probe::{TargetProbeState, run_probe};
 use tempfile::TempDir;
 
+use crate::support::fixture::{SERVICES_TOML, ServerFixture};
 use crate::support::probing::{LONG_TIMEOUT, exec_check, probe_spec, probe_with_details};
+use crate::support::server_process::wait_until;
 
 fn shell_check(script: &str) -> CheckKind {
     exec_check(&["/bin/sh", "-c", script])
@@ -189,6 +191,31 @@ async fn canceled_probe_kills_all_descendants() {
     }
     running.abort();
     assert!(running.await.is_err_and(|error| error.is_cancelled()));
+    wait_for_exit(&read_pids(&directory)).await;
+}
+
+#[tokio::test]
+async fn no_command_outlives_the_server() {
+    const NODES: usize = 100;
+    let directory = tempfile::tempdir().unwrap();
+    let pids = directory.path().join("pids");
+    std::fs::write(&pids, "").unwrap();
+    let mut clusters = format!(
+        "[check.edge]\nkind = 'exec'\ncommand = ['/bin/sh', '-c', 'echo $$ >>{}; exec sleep 1000']\n\
+         interval = '30s'\ntimeout = '30s'\n[policy.everywhere]\n[cluster.sin]\nplace = [1.35, 103.82]\n",
+        pids.display()
+    );
+    for node in 1..=NODES {
+        clusters +=
+            &format!("node.sin-{node} = {{ addresses = ['192.0.2.{node}'], probe = ['127.0.0.{node}'] }}\n");
+    }
+    let fixture = ServerFixture::new();
+    fixture.write_file("zones/clusters.toml", &clusters);
+    fixture.write_file("zones/live.example.com.toml", &SERVICES_TOML.replace("5s", "5m"));
+
+    let server = fixture.start_server();
+    wait_until("all commands run", || read_pids(&directory).len() >= NODES);
+    assert!(server.stop().success());
     wait_for_exit(&read_pids(&directory)).await;
 }
 
