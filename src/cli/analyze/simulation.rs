@@ -78,7 +78,7 @@ impl SimulationBaseline {
         let SimulationBaseline { publisher, snapshot: before, now, .. } = self;
         // Without a failure, no load is assumed, so there is nothing to balance.
         if kill.is_empty() {
-            return (publisher.simulate_failure(|_| false, *now), *now);
+            return (publisher.simulate_no_change(*now), *now);
         }
 
         let is_down = |target: &ProbeTarget| {

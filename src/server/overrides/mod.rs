@@ -273,7 +273,7 @@ fn count_selected_machines(target: &NodeSelector, inventory: &Inventory) -> usiz
 
 /// Returns the snapshots and warnings for `entry`. The caller fills in the summary and the predecessor.
 fn predict_effect(publisher: &Publisher, entry: RuntimeOverride) -> OverrideEffect {
-    let before = publisher.simulate_failure(|_| false, entry.since);
+    let before = publisher.simulate_no_change(entry.since);
     if !entry.kind.is_withdrawal() {
         let warnings = unfit_nodes::describe_unfit_nodes(&before, &entry);
         return OverrideEffect { warnings, ..OverrideEffect::from_fleet_change(OverrideChange::Set(entry)) };

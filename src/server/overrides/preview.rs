@@ -99,7 +99,7 @@ pub(crate) fn simulate_change(
     }
     Ok(SimulatedOverride {
         snapshots: Box::new([
-            publisher.simulate_failure(|_| false, now),
+            publisher.simulate_no_change(now),
             publisher.simulate_override_change(&change, now),
         ]),
         warnings: effect.warnings.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect(),

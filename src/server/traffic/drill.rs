@@ -174,7 +174,7 @@ impl DrillRunner {
             |target: &_| kill.iter().any(|selector| selector.matches_target(&plan.inventory, target));
         let after = publisher.simulate_failure(is_drilled, now);
         // Just after a total outage, `before` still fails open, so no client would seem to lose its answer.
-        let settled = publisher.simulate_failure(|_| false, now);
+        let settled = publisher.simulate_no_change(now);
         let unserved_routes = find_routes_losing_answers(&settled, &after);
         let format_route = |route: &&ServiceRoute| {
             let owner = &plan.service(route.service).owner;

@@ -8,6 +8,7 @@ use super::client_weights::list_address_share;
 use super::displaced::ClientGroup;
 use super::flow::added_cost_ms;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::steering::client_classes::RankedList;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId};
 
@@ -78,29 +79,25 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         for (list_index, list) in (0..).zip(&policy_map.lists) {
             let share = list_address_share(policy_map, list_index);
             let slot_demand = share * client_group.demand / f64::from(SLOTS);
-            let mut from = [ClientAssignment::ServFail; SLOTS as usize];
-            old.for_each_slot((list, list_index), u64::MAX, |slot, assignment, _| {
-                from[usize::from(slot)] = assignment
-            });
-            new.for_each_slot((list, list_index), u64::MAX, |slot, to, _| {
-                let from = from[usize::from(slot)];
+            for (from, to, slot_count) in pair_assignments(&old, &new, (list, list_index)) {
+                let demand = slot_demand * f64::from(slot_count);
                 match from.healthy_cluster().filter(|_| from == to) {
-                    Some(cluster) => staying[usize::from(cluster.0)].demand += slot_demand,
+                    Some(cluster) => staying[usize::from(cluster.0)].demand += demand,
                     None => {
                         let entry = totals.entry((from.healthy_cluster(), to.healthy_cluster())).or_default();
-                        entry.demand += slot_demand;
+                        entry.demand += demand;
                         if let Some(ms) = added_cost_ms(list, from, to) {
-                            entry.costed_demand += slot_demand;
-                            entry.weighted_cost += slot_demand * ms;
+                            entry.costed_demand += demand;
+                            entry.weighted_cost += demand * ms;
                         }
                     }
                 }
-                let ClientAssignment::Healthy(from) = from else { return };
-                cluster_clients[usize::from(from.0)] += slot_demand;
+                let ClientAssignment::Healthy(from) = from else { continue };
+                cluster_clients[usize::from(from.0)] += demand;
                 if let Some(to) = to.cluster().filter(|to| *to != from) {
-                    *moves.entry((from, to)).or_default() += slot_demand;
+                    *moves.entry((from, to)).or_default() += demand;
                 }
-            });
+            }
         }
     }
     totals.extend(plan.inventory.ids().map(|id| (Some(id), Some(id))).zip(staying));
@@ -144,6 +141,19 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
         degraded.push(ClusterEstimate { cluster: id, share: 0.0, utilization });
     }
     FailoverEstimate { degraded, takeovers, moves: collect_moves(&totals, before, after) }
+}
+
+/// Returns what the slots of `list` get before and after a change, each pair with its number of slots.
+fn pair_assignments(
+    old: &SlotAssigner<'_>,
+    new: &SlotAssigner<'_>,
+    list: (&RankedList, u32),
+) -> Vec<(ClientAssignment, ClientAssignment, u32)> {
+    let mut pairs = Vec::new();
+    old.for_each_slot_range(list, u64::MAX, |slots, from, _| {
+        new.for_each_slot_range(list, slots, |slots, to, _| pairs.push((from, to, slots.count_ones())));
+    });
+    pairs
 }
 
 /// Clients that keep their cluster count as moving between its nodes, in proportion to the node weight that
