@@ -86,7 +86,7 @@ pub(super) async fn probe_exec(
     let (mut child, pipes) = start_command(spec, check, deadline).await?;
 
     // The command's timeout starts only now. A timeout is therefore the target's failure even after a wait, so
-    // when many targets fail at once, all of them are detected. It kills the whole process group.
+    // when many targets fail at once, all of them are detected. Dropping `exit` kills the process group.
     let mut output = CapturedOutput::default();
     let exit = async {
         let status = pipes.exchange_until(child.wait(), &[], OUTPUT_LIMITS, &mut output).await;

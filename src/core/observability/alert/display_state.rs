@@ -132,6 +132,7 @@ pub struct ClusterNodeStates {
 pub fn collect_node_states(snapshot: &Snapshot) -> Vec<ClusterNodeStates> {
     let clusters = &snapshot.plan.inventory.clusters;
     let mut is_used = vec![false; clusters.len()];
+    // The states of each node's addresses, by cluster and node index.
     let mut address_states: Vec<Vec<Vec<DisplayState>>> =
         clusters.iter().map(|cluster| vec![Vec::new(); cluster.nodes.len()]).collect();
     for pool in PoolEvaluation::evaluate_all(snapshot) {

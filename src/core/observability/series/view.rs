@@ -120,7 +120,7 @@ impl SeriesView {
         view
     }
 
-    /// The serializer runs several times faster in this crate, which is optimized for speed.
+    /// Defined here because release builds optimize this crate for speed, and its callers for size.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }

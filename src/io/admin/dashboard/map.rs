@@ -282,7 +282,7 @@ pub(super) fn assign_hues(map: &CoverageMap) -> Vec<usize> {
     assigned.into_iter().map(|(_, hue)| hue).collect()
 }
 
-/// Several times faster than `hypot`, which guards against an overflow that map coordinates cannot cause.
+/// Cheaper than `hypot`, which guards against an overflow that map coordinates cannot cause.
 fn vector_length(x: f64, y: f64) -> f64 {
     (x * x + y * y).sqrt()
 }
