@@ -124,6 +124,36 @@ fn node_in_hold_down_returns_only_if_it_is_needed() {
 }
 
 #[test]
+fn failover_between_clusters_without_reports_opens_no_reserve_and_is_no_shortage() {
+    let sin = "ramp = '0s'\nnode.sin-1 = ['203.0.113.1']\nnode.sin-2 = ['203.0.113.2']";
+    let clusters = CLUSTERS
+        .replace("node.sin-1 = [\"192.0.2.11\"]", sin)
+        .replace("capacity = 100\nnode.fra-1", "capacity = 5000\nnode.fra-1");
+    let ams = "[cluster.ams]\nplace = 'ams'\ncheck = 'edge'\ncapacity = 100\nnode.ams-1 = ['192.0.2.99']\n";
+
+    for (load, is_needed) in [(0.2, false), (1.2, true)] {
+        let mut sim = start_sim_with_clusters(&clusters, "", ams);
+        for _ in 0..2 {
+            mark_down(&mut sim, "sin/sin-1");
+            mark_up(&mut sim, "sin/sin-1");
+        }
+        mark_down(&mut sim, "fra/fra-1");
+
+        let mut reranker = Reranker::default();
+        let mut has_opened = false;
+        let mut is_short = false;
+        for _ in 0..20 {
+            let mut measurements = measure(&sim, [load, 1.2, load, 0.0]);
+            measurements.loads.retain(|report| &*report.cluster != "fra");
+            rerank_once(&mut sim, &mut reranker, &measurements);
+            has_opened |= sin_reserve(&sim) == Some(ReserveLevel::HoldDown);
+            is_short |= sim.snapshot.rank_adjustments.shortage > 0.0;
+        }
+        assert_eq!((has_opened, is_short), (is_needed, is_needed), "at {load}");
+    }
+}
+
+#[test]
 fn node_that_is_down_for_one_service_counts_as_far_as_it_has_load() {
     for (first_load, capacity) in [(0.6, 100.0), (0.0, 50.0)] {
         let mut files = config_with_sin_nodes("capacity = 100", 2);
