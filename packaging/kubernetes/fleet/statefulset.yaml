@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: steerdns
-          image: steerdns:0.8.0
+          image: steerdns:0.9.0
           args: [serve, --config, /etc/steerdns/steerdns.toml]
           ports:
             - name: dns-udp

@@ -84,9 +84,6 @@ pub(crate) struct DiffArgs {
     /// both by IP address and by cluster size, or by queries with --live
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     fail_if_moved: Option<f64>,
-    /// Has no effect, because --fail-if-moved always counts clients by cluster size too
-    #[arg(long = "weight-by-size", hide = true)]
-    _weight_by_size: bool,
     /// Fail if the new version breaks a guarantee that the old version met, such as that every client gets an
     /// answer
     #[arg(long)]

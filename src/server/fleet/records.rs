@@ -359,7 +359,7 @@ impl Fleet {
                     TransferProgress::Failed => SyncReply::Restart,
                     TransferProgress::Complete(received) => {
                         self.apply_transfer(received).await?;
-                        SyncReply::from_applied(self.records_digest())
+                        SyncReply::Stored { digest: self.records_digest() }
                     }
                 };
                 (reply, Vec::new())

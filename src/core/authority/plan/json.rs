@@ -67,7 +67,6 @@ impl Plan {
             "check": self.check_name(*check),
             "ttl_s": ttl_secs,
             "answers": answers.max_addresses,
-            "answers_follow_weights": true,
             "spread_answers": spread_answers,
             "all_down": match all_down {
                 AllDownAction::ServeAll => json!("serve-all"),

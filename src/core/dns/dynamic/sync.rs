@@ -57,11 +57,8 @@ pub enum SyncReply {
     Page(SyncPage),
     /// The pushed page was accepted, and the next one may follow.
     Continue,
-    /// The pushed changes are in effect.
+    /// The pushed changes are in effect, whether or not they could be written to disk.
     Stored {
-        /// Always `true`. 0.7.0 cannot parse a reply without the field.
-        #[serde(default)]
-        is_durable: bool,
         /// The digest of the journal after applying them.
         digest: u64,
     },
@@ -70,15 +67,10 @@ pub enum SyncReply {
 }
 
 impl SyncReply {
-    /// Returns the reply to a push whose changes are in effect, whether or not they could be written to disk.
-    pub fn from_applied(digest: u64) -> SyncReply {
-        SyncReply::Stored { is_durable: true, digest }
-    }
-
     /// Returns the digest of the peer's journal if this reply says that the pushed changes are in effect.
     pub fn applied_digest(self) -> Option<u64> {
         match self {
-            SyncReply::Stored { digest, .. } => Some(digest),
+            SyncReply::Stored { digest } => Some(digest),
             SyncReply::Page(_) | SyncReply::Continue | SyncReply::Restart => None,
         }
     }

@@ -476,7 +476,7 @@ impl FleetSimulation {
                 let TransferProgress::Complete(received) = last else { return Err("incomplete push".into()) };
                 self.apply_deltas(index, &received.decode(clock_ms).ok_or("invalid push")?, effect)?;
                 let digest = self.process_mut(index).journal.digest();
-                SyncMessage::PushReply(id, SyncReply::from_applied(digest))
+                SyncMessage::PushReply(id, SyncReply::Stored { digest })
             }
             SyncMessage::PushReply(id, reply) => {
                 if let (Some(update), Some(_)) = (updates.get_mut(&id), reply.applied_digest()) {
