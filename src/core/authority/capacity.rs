@@ -42,10 +42,10 @@ impl CapacityTracker {
     /// The result is indexed by cluster ID. `node_load` returns a node's reported utilization.
     pub(super) fn compute_availability(
         &mut self,
-        snapshot: &Snapshot,
+        plan: &Plan,
+        pools: &[Arc<ClusterPools>],
         node_load: impl Fn(&Cluster, &Node) -> Option<f64>,
     ) -> Vec<ClusterAvailability> {
-        let plan = &*snapshot.plan;
         // For each cluster, the pool kinds that use it, with their demand.
         let mut kinds: Vec<Vec<(usize, f64)>> = vec![Vec::new(); plan.inventory.clusters.len()];
         for group in plan.steering_groups() {
@@ -55,7 +55,7 @@ impl CapacityTracker {
         }
         let previous = std::mem::take(&mut self.started_capacities);
         let mut clusters = Vec::new();
-        for ((cluster, pools), kinds) in plan.inventory.clusters.iter().zip(&snapshot.pools).zip(kinds) {
+        for ((cluster, pools), kinds) in plan.inventory.clusters.iter().zip(pools).zip(kinds) {
             let mut nodes = compute_node_availability(plan, cluster, pools, &kinds);
             measure_partly_available_nodes(cluster, &mut nodes, |node| node_load(cluster, node));
             let mut availability = self.combine_nodes(cluster, &nodes, previous.get(&cluster.key).copied());

@@ -3,6 +3,7 @@
 //!
 //! Runs once a second with the current snapshot and the latest measurements, outside the publisher thread.
 
+mod failing_open;
 mod implausible_loads;
 mod missing_loads;
 mod omitted_nodes;
@@ -17,6 +18,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::failing_open::{FailOpenLists, FailOpenTracker};
 use self::implausible_loads::ImplausibleLoadTracker;
 pub use self::missing_loads::LoadSourceKind;
 use self::missing_loads::MissingLoadTracker;
@@ -37,7 +39,6 @@ use crate::steering::balance::output::{
 };
 use crate::steering::balance::settings::BalanceConfig;
 use crate::steering::client_classes::RankedList;
-use crate::steering::failover_load::NOTICEABLE_SHARE;
 use crate::steering::rerank::{
     PathPenalty, RankAdjustments, RerankedGroup, RerankedList, SecondChoicesByList, rerank,
     sort_slots_by_rank,
@@ -54,6 +55,8 @@ pub struct Reranker {
     balancer: Option<LoadBalancer>,
     last_step: Option<Instant>,
     capacity_tracker: CapacityTracker,
+    fail_open_tracker: FailOpenTracker,
+    fail_open_lists: FailOpenLists,
     reserve_tracker: ReserveTracker,
     /// Predictions do not cover backup names, and so need no second choices.
     is_prediction: bool,
@@ -173,8 +176,10 @@ impl Reranker {
         let reports = NodeReports::new(snapshot, &measurements.loads, now);
         let node_load =
             |cluster: &Cluster, node: &Node| Some(reports.get(&cluster.key, &node.key)?.utilization);
+        self.fail_open_lists = self.fail_open_tracker.update(snapshot, now);
+        let pools = self.fail_open_lists.assume_served_nodes_up(snapshot);
         let availability = match snapshot.plan.balance {
-            Some(_) => self.capacity_tracker.compute_availability(snapshot, node_load),
+            Some(_) => self.capacity_tracker.compute_availability(&snapshot.plan, &pools, node_load),
             None => Vec::new(),
         };
         let capacities: Vec<_> = availability.iter().map(|cluster| cluster.nominal_capacity).collect();
@@ -245,6 +250,7 @@ impl Reranker {
         let is_spread_limited = summary.spread_limits.iter().any(|limit| *limit < SLOTS)
             && plan.steering_groups().iter().any(|group| has_spread_answers(&plan, group));
         let overloads = self.overload_tracker.update(snapshot, &reports, elapsed);
+        let node_relief = omitted_nodes::relieve_nodes(snapshot, &reports, now);
         RankAdjustments {
             groups,
             cluster_balances: summary.clusters,
@@ -255,8 +261,9 @@ impl Reranker {
             shed_shares,
             overloads: overloads.clusters,
             full_nodes: overloads.nodes,
-            omitted_nodes: omitted_nodes::find_omitted_nodes(snapshot, &reports),
-            implausible_loads: self.implausible_load_tracker.update(snapshot, &reports, elapsed),
+            omitted_nodes: node_relief.omitted_nodes,
+            cut_slow_starts: node_relief.cut_slow_starts,
+            implausible_loads: self.implausible_load_tracker.update(snapshot, &reports, elapsed, now),
             missing_loads: self.missing_load_tracker.update(snapshot, &reports, elapsed),
             ..reranking
         }
@@ -316,20 +323,17 @@ impl Reranker {
         let balancer = self.balancer.as_mut()?;
         let watermarks = plan.balance?.watermarks;
 
-        self.open_slots = snapshot
-            .pools
-            .iter()
-            .map(|pools| pools.pools.iter().map(|pool| pool.pool.open_slots).collect())
-            .collect();
+        self.open_slots = self.fail_open_lists.list_open_slots(snapshot);
         let mut clusters = Vec::new();
         for ((cluster, open), availability) in
             plan.inventory.clusters.iter().zip(&self.open_slots).zip(availability)
         {
             let reports = reports.for_cluster(cluster, |node| availability.nodes[node]);
+            let omitted = snapshot.rank_adjustments.omitted_nodes.get(&cluster.key);
             let total_load = reports.as_ref().map(ClusterReports::total_load);
             let capacity = ClusterCapacity::new(availability.nominal_capacity?, open, total_load)?
                 .with_available_fraction(availability.share)
-                .with_node_load(reports.as_ref().map(|reports| reports.node_load(watermarks)));
+                .with_node_load(reports.as_ref().map(|reports| reports.node_load(watermarks, omitted)));
             clusters.push(if cluster.is_elastic && reports.is_none() {
                 capacity.into_elastic()
             } else {
@@ -337,26 +341,31 @@ impl Reranker {
             });
         }
 
-        let largest_demand = plan.steering_groups().iter().map(|group| group.demand).fold(0.0, f64::max);
         let mut lists = Vec::new();
-        for ((group, penalized), weights) in plan.steering_groups().iter().zip(penalized).zip(&self.weights) {
+        for (group_index, group) in plan.steering_groups().iter().enumerate() {
             let is_spread = has_spread_answers(plan, group);
-            for ((list, penalized), weight) in group_lists(plan, group).iter().zip(penalized).zip(weights) {
+            for (index, list) in group_lists(plan, group).iter().enumerate() {
                 let len = balanced_len(list);
                 let mut base_list = WeightedList::new(
                     &list.clusters[..len],
                     &list.costs_ms[..len],
-                    *weight,
+                    self.weights[group_index].get(index).copied().unwrap_or(0.0),
                     usize::from(group.kind),
                 )?
                 .with_tiers(&list.tiers);
-                if group.demand <= NOTICEABLE_SHARE * largest_demand {
+                if let Some(kind) = self.fail_open_lists.pool_kind(plan, group_index, index) {
+                    base_list = base_list.into_failing_open(kind);
+                }
+                if self.fail_open_lists.is_frozen(group_index, index) {
+                    base_list = base_list.into_frozen();
+                }
+                if group.is_minor {
                     base_list = base_list.into_minor();
                 }
                 if is_spread {
                     base_list = base_list.into_spread();
                 }
-                lists.push(match &penalized.current {
+                lists.push(match &penalized[group_index][index].current {
                     Some(current) => base_list.with_current_costs(&current.costs_ms, &current.order)?,
                     None => base_list,
                 });
@@ -393,39 +402,48 @@ impl Reranker {
     fn build_reranked_groups(&self, plan: &Plan, penalized: Vec<Vec<PenalizedList>>) -> Vec<RerankedGroup> {
         let table = self.balancer.as_ref().map(LoadBalancer::table);
         let mut row = 0;
-        let group = |(group, penalized): (&ServiceGroup, Vec<PenalizedList>)| {
-            let lists = group_lists(plan, group).iter().zip(penalized).map(|(list, penalized)| {
-                let table_row = table.and_then(|table| table.start_ranks(row));
-                row += 1;
-                let first = match (&penalized.current, table) {
-                    (Some(current), Some(_)) if penalized.order.is_some() => {
-                        current.translate_row(table_row.map(|row| &**row))
+        let group = |(group_index, (group, penalized)): (usize, (&ServiceGroup, Vec<PenalizedList>))| {
+            let lists = group_lists(plan, group).iter().zip(penalized).enumerate().map(
+                |(index, (list, penalized))| {
+                    let table_row = table.and_then(|table| table.start_ranks(row));
+                    row += 1;
+                    let first = match (&penalized.current, table) {
+                        (Some(current), Some(_)) if penalized.order.is_some() => {
+                            current.translate_row(table_row.map(|row| &**row))
+                        }
+                        _ => table_row.cloned(),
+                    };
+                    if penalized.order.is_none() && first.is_none() {
+                        return None;
                     }
-                    _ => table_row.cloned(),
-                };
-                if penalized.order.is_none() && first.is_none() {
-                    return None;
-                }
-                let costs_ms = penalized.costs_ms.unwrap_or_else(|| list.costs_ms.clone());
-                let order = penalized.order.as_deref().unwrap_or(&list.clusters);
-                let divided_slots = first
-                    .as_deref()
-                    .filter(|ranks| self.skips_open_cluster(order, group.kind, ranks))
-                    .and_then(sort_slots_by_rank);
-                Some(RerankedList { clusters: penalized.order, costs_ms, start_ranks: first, divided_slots })
-            });
+                    let costs_ms = penalized.costs_ms.unwrap_or_else(|| list.costs_ms.clone());
+                    let order = penalized.order.as_deref().unwrap_or(&list.clusters);
+                    let kind =
+                        self.fail_open_lists.pool_kind(plan, group_index, index).unwrap_or(group.kind.into());
+                    let divided_slots = first
+                        .as_deref()
+                        .filter(|ranks| self.skips_open_cluster(order, kind, ranks))
+                        .and_then(sort_slots_by_rank);
+                    Some(RerankedList {
+                        clusters: penalized.order,
+                        costs_ms,
+                        start_ranks: first,
+                        divided_slots,
+                    })
+                },
+            );
             let lists: Vec<_> = lists.collect();
             RerankedGroup { lists: if lists.iter().all(Option::is_none) { Vec::new() } else { lists } }
         };
-        let groups: Vec<_> = plan.steering_groups().iter().zip(penalized).map(group).collect();
+        let groups: Vec<_> = plan.steering_groups().iter().zip(penalized).enumerate().map(group).collect();
         if groups.iter().all(|group| group.lists.is_empty()) { Vec::new() } else { groups }
     }
 
     /// Returns whether a slot starts after a cluster of `order` that accepts it.
-    fn skips_open_cluster(&self, order: &[ClusterId], kind: u16, start_ranks: &StartRanks) -> bool {
+    fn skips_open_cluster(&self, order: &[ClusterId], kind: usize, start_ranks: &StartRanks) -> bool {
         start_ranks.iter().enumerate().any(|(slot, rank)| {
             let mut skipped = order.iter().take(usize::from(*rank));
-            skipped.any(|id| self.open_slots[usize::from(id.0)][usize::from(kind)] >> slot & 1 == 1)
+            skipped.any(|id| self.open_slots[usize::from(id.0)][kind] >> slot & 1 == 1)
         })
     }
 }
@@ -468,12 +486,12 @@ fn update_penalties(
 }
 
 /// Returns each cluster's learned demand as a fraction of its capacity, to be saved across a restart.
-/// Includes only clusters that are up and report load.
+/// Includes the clusters that report their load, and closed ones whose clients show in the reports of others.
 pub fn collect_learned_demand(plan: &Plan, reranking: &RankAdjustments) -> Vec<(Arc<str>, LearnedDemand)> {
     let clusters = plan.inventory.clusters.iter().zip(&reranking.cluster_balances);
-    let reporting = clusters.filter(|(_, share)| share.is_load_known && share.role != BalanceRole::Down);
+    let reporting = clusters.filter(|(_, share)| share.is_load_known || share.role == BalanceRole::Down);
     let to_entry = |(cluster, share): (&Cluster, &ClusterBalance)| {
-        let demand = share.home_demand / cluster.total_capacity()? as f64;
+        let demand = share.confirmed_demand / cluster.total_capacity()? as f64;
         let is_valid = demand.is_finite() && demand > 0.0;
         is_valid.then(|| (Arc::clone(&cluster.key), LearnedDemand { demand, age: Duration::ZERO }))
     };
@@ -593,6 +611,7 @@ pub(crate) fn has_same_lists(a: &Plan, b: &Plan) -> bool {
     let is_same = |(group, other_group): (&ServiceGroup, &ServiceGroup)| {
         let kinds = |plan: &Plan, group: &ServiceGroup| plan.pool_kinds[usize::from(group.kind)];
         group_policy(a, group).key == group_policy(b, other_group).key
+            && group.is_minor == other_group.is_minor
             && kinds(a, group) == kinds(b, other_group)
             && group_lists(a, group) == group_lists(b, other_group)
     };

@@ -339,23 +339,15 @@ impl PoolHealth {
         }
     }
 
-    /// Returns the [eligible members](PoolHealth::eligible_members) without the `omitted` ones. Those were chosen for the
-    /// whole cluster, but this pool may have lost others, and must keep half of its weight.
-    pub(crate) fn members_for_new_clients(
-        &self,
-        state: &PoolState,
-        slot: u8,
-        omitted: MemberSet,
-    ) -> MemberSet {
-        let eligible = self.eligible_members(state, slot);
-        if !eligible.intersects(omitted) {
-            return eligible;
+    /// The `omitted` members were chosen for the whole cluster, but this pool may have lost others, and must keep most
+    /// of the weight of its `members`.
+    pub(crate) fn without_omitted(&self, members: MemberSet, omitted: MemberSet) -> MemberSet {
+        let rest = members - omitted;
+        if rest == members || 2.0 * self.sum_weights(rest) > self.sum_weights(members) {
+            rest
+        } else {
+            members
         }
-
-        // A node in slow start is better than a full one.
-        let keeps_half =
-            |members: &MemberSet| 2.0 * self.sum_weights(*members - omitted) >= self.sum_weights(*members);
-        [eligible, state.answering].into_iter().find(keeps_half).map_or(eligible, |members| members - omitted)
     }
 
     /// Returns in how many slots `member` gets new clients: none if it accepts none, some during slow start,

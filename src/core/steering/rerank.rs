@@ -176,6 +176,8 @@ pub struct RankAdjustments {
     /// The nodes that get no new clients because they are full, and the rest of their cluster is not. They stay in rotation
     /// for every other purpose.
     pub omitted_nodes: OmittedNodes,
+    /// The keys of the clusters whose nodes in slow start get their full share of its clients, because another node was full.
+    pub cut_slow_starts: BTreeSet<Arc<str>>,
     /// The counters that count as unreported, because they read almost nothing next to busy nodes.
     pub implausible_loads: BTreeSet<NodeLoadSource>,
     /// By cluster key.

@@ -146,6 +146,7 @@ pub(crate) async fn run_balancer(context: ServerContext, fleet: FleetHandle, pub
             || have_overloads_changed(&rerankings.overloads, &last.overloads)
             || have_overloads_changed(&rerankings.full_nodes, &last.full_nodes)
             || rerankings.omitted_nodes != last.omitted_nodes
+            || rerankings.cut_slow_starts != last.cut_slow_starts
             || rerankings.open_reserves != last.open_reserves
             || rerankings.second_choices != last.second_choices
             || rerankings.spread_limits != last.spread_limits
@@ -258,6 +259,7 @@ mod tests {
             candidates: Vec::new(),
             services: Vec::new(),
             demand: 1.0,
+            is_minor: false,
             list_shares: Arc::default(),
             cname_group: None,
         };
@@ -307,6 +309,7 @@ mod tests {
     fn reported_loads_are_published_when_they_appear_change_or_expire() {
         let known = ClusterBalance {
             home_demand: 50.0,
+            confirmed_demand: 50.0,
             assigned: 50.0,
             reported: 0.0,
             capacity: 100.0,

@@ -328,6 +328,7 @@ fn capacity_shortage_is_reported_until_demand_fits_again() {
         let (price_ms, shed, taken, why) = (0.0, 0, 0, BalanceRole::Overloaded);
         let share = ClusterBalance {
             home_demand: demand,
+            confirmed_demand: demand,
             assigned,
             reported: 0.0,
             capacity,

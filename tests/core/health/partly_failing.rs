@@ -96,6 +96,7 @@ fn cluster_fails_over_as_soon_as_its_partial_failures_become_the_majority() {
 fn is_in_rotation_at(sim: &mut SimServer, loads: &[f64]) -> bool {
     let balance = |load: &f64| ClusterBalance {
         home_demand: *load,
+        confirmed_demand: *load,
         assigned: *load,
         reported: 0.0,
         capacity: 100.0,

@@ -157,6 +157,9 @@ pub struct ServiceGroup {
     pub services: Vec<ServiceId>,
     /// The total demand of the services, in the unit of [`Service::demand`].
     pub demand: f64,
+    /// Whether each service has at most 5% of the demand of one other service on its clusters, so that moving its clients
+    /// would relieve nothing. Minor services have their own groups. Always `false` if load is not balanced.
+    pub is_minor: bool,
     /// Each ranked list's share of the family's clients; the shares add up to 1. Empty if load is not
     /// balanced.
     pub list_shares: Arc<[f64]>,
@@ -202,6 +205,7 @@ pub struct ChoiceKey {
     other_family: Option<(u16, u16)>,
     all_down: AllDownAction,
     role: RouteRole,
+    is_minor: bool,
 }
 
 /// What a route decides.
@@ -349,7 +353,14 @@ impl Plan {
     pub fn choice_key(&self, route: &ServiceRoute) -> ChoiceKey {
         let inputs = |route: &ServiceRoute| (route.map, route.kind);
         let other_family = route.other_family.map(|id| inputs(self.route(id)));
-        ChoiceKey { this_family: inputs(route), other_family, all_down: route.all_down, role: route.role }
+        let is_minor = self.groups.get(usize::from(route.group)).is_some_and(|group| group.is_minor);
+        ChoiceKey {
+            this_family: inputs(route),
+            other_family,
+            all_down: route.all_down,
+            role: route.role,
+            is_minor,
+        }
     }
 
     /// Returns the name that `route` answers: the service's own, or its backup name.

@@ -84,6 +84,7 @@ impl Publisher {
         self.plan = plan;
         self.prune_failbacks();
         self.prune_admissions();
+        self.node_returns.prune(&self.plan);
         self.needs_publish = true;
     }
 

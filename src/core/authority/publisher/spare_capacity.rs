@@ -33,9 +33,9 @@ impl RecentServiceAnswers {
     }
 
     /// Returns `None` unless all services of the group are counted.
-    fn group_demand(&self, plan: &Plan, group: &ServiceGroup) -> Option<f64> {
+    fn count_for_group(&self, plan: &Plan, group: &ServiceGroup) -> Option<f64> {
         let services = group.services.iter().map(|id| plan.service(*id));
-        services.map(|service| self.0.get(&service.owner).map(|(_, recent)| recent * service.demand)).sum()
+        services.map(|service| self.0.get(&service.owner).map(|(_, recent)| recent)).sum()
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) struct SpareCapacity<'p> {
 impl SpareCapacity<'_> {
     /// Considers the services that use the cluster's pool with the index `kind`, and have another healthy cluster.
     /// There must be one, and each must have capacity for its clients. Nodes do not report their load by service, so
-    /// all of it is attributed to each service that is not idle next to the busiest one.
+    /// all of it is attributed to each service that is neither [minor](ServiceGroup::is_minor) nor idle next to the busiest one.
     pub(super) fn can_take_over(&self, id: ClusterId, kind: usize) -> bool {
         let is_alternative = |other: &ClusterId| {
             *other != id
@@ -76,10 +76,11 @@ impl SpareCapacity<'_> {
                 && group.candidates.contains(&id)
                 && group.candidates.iter().any(is_alternative)
         });
-        let demand = |group: &ServiceGroup| self.answers.group_demand(self.plan, group);
-        let min_demand = NOTICEABLE_SHARE * groups.clone().filter_map(demand).fold(0.0, f64::max);
-        let busy = groups.filter(|&group| demand(group).is_none_or(|demand| demand >= min_demand));
-        busy.map(has_capacity).reduce(|all, one| all && one).unwrap_or(false)
+        let answers = |group: &ServiceGroup| self.answers.count_for_group(self.plan, group);
+        let major = groups.clone().filter(|group| !group.is_minor);
+        let min_answers = NOTICEABLE_SHARE * major.clone().filter_map(answers).fold(0.0, f64::max);
+        let mut busy = major.filter(|&group| answers(group).is_none_or(|count| count >= min_answers));
+        groups.count() > 0 && busy.all(has_capacity)
     }
 
     fn pool(&self, id: ClusterId, kind: usize) -> Option<&PoolSnapshot> {

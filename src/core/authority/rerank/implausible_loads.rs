@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::reports::NodeReports;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
@@ -16,7 +16,7 @@ use crate::topology::cluster::Cluster;
 /// The load from which the typical node of a cluster counts as busy.
 const BUSY_LOAD: f64 = 0.25;
 /// The fraction of the typical node's load below which a load is implausible.
-const PLAUSIBLE_FRACTION: f64 = 0.01;
+pub(super) const PLAUSIBLE_FRACTION: f64 = 0.01;
 /// By how much a load must exceed its last peak to show that the node gains clients.
 const RISE_FACTOR: f64 = 1.5;
 /// How long a node may take to get its first clients.
@@ -32,7 +32,7 @@ struct CounterHistory {
     has_been_plausible: bool,
     /// Whether the counter has been plausible since its node last got its full share of the clients.
     has_had_clients: bool,
-    /// The highest load since then.
+    /// The highest load since it became implausible.
     peak_load: f64,
     implausible_time: Duration,
 }
@@ -40,6 +40,7 @@ struct CounterHistory {
 struct CounterReading {
     load: f64,
     weight: f64,
+    is_refilling: bool,
 }
 
 impl ImplausibleLoadTracker {
@@ -48,6 +49,7 @@ impl ImplausibleLoadTracker {
         snapshot: &Snapshot,
         reports: &NodeReports<'_>,
         elapsed: Duration,
+        now: Instant,
     ) -> BTreeSet<NodeLoadSource> {
         let mut previous = std::mem::take(&mut self.0);
         let mut implausible = BTreeSet::new();
@@ -55,7 +57,7 @@ impl ImplausibleLoadTracker {
             let shed_share = snapshot.rank_adjustments.shed_shares.get(&cluster.key);
             let gets_clients = shed_share.is_none_or(|share| share.fraction <= MAX_SHED_FRACTION);
 
-            for (check, readings) in collect_readings(cluster, pools, reports) {
+            for (check, readings) in collect_readings(cluster, pools, reports, now) {
                 let mut by_load: Vec<&CounterReading> = readings.values().flatten().collect();
                 by_load.sort_by(|a, b| a.load.total_cmp(&b.load));
                 let Some(&typical) = by_load.get(by_load.len() / 2) else { continue };
@@ -119,22 +121,26 @@ impl CounterHistory {
     ) {
         // A load above 100% may have the wrong unit.
         let expected = typical.load.min(1.0) * (own.weight / typical.weight).min(1.0);
-        let is_rising = own.load > RISE_FACTOR * self.peak_load;
-        if is_rising {
-            self.peak_load = own.load;
-        }
-
         if own.load >= PLAUSIBLE_FRACTION * expected {
-            self.has_been_plausible = true;
-            self.has_had_clients = true;
+            *self = CounterHistory {
+                has_been_plausible: true,
+                has_had_clients: true,
+                ..CounterHistory::default()
+            };
+        } else if own.load > 0.0 && own.is_refilling && self.has_been_plausible {
+            // With long sessions, a restarted node takes many minutes to fill.
             self.implausible_time = Duration::ZERO;
-        } else if own.load > 0.0 && (self.has_been_plausible || is_rising) {
-            // With long sessions, a new or restarted node takes many minutes to fill.
+        } else if self.has_had_clients {
+            if gets_clients {
+                self.has_had_clients = false;
+                self.peak_load = own.load;
+                self.implausible_time = FILL_TIME;
+            }
+        } else if own.load > RISE_FACTOR * self.peak_load {
+            self.peak_load = own.load;
             self.implausible_time = Duration::ZERO;
         } else if gets_clients {
-            // A rate of exactly 0 means that the counter has already missed its usual update.
-            self.implausible_time =
-                if self.has_had_clients { FILL_TIME } else { self.implausible_time + elapsed };
+            self.implausible_time += elapsed;
         }
     }
 }
@@ -144,6 +150,7 @@ fn collect_readings<'p>(
     cluster: &Cluster,
     pools: &'p ClusterPools,
     reports: &NodeReports<'_>,
+    now: Instant,
 ) -> BTreeMap<&'p Arc<str>, BTreeMap<&'p Arc<str>, Option<CounterReading>>> {
     let mut readings: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for target in pools.targets.iter().map(|state| &state.target) {
@@ -152,7 +159,8 @@ fn collect_readings<'p>(
         if target.spec.check.kind.reads_counter() && pools.pools.iter().any(|pool| pool.slots[node] == SLOTS)
         {
             let weight = cluster.nodes[node].weight.into();
-            let reading = reports.check_load(key).map(|load| CounterReading { load, weight });
+            let is_refilling = pools.is_node_refilling(node, now);
+            let reading = reports.check_load(key).map(|load| CounterReading { load, weight, is_refilling });
             readings.entry(&key.check).or_default().insert(&key.node, reading);
         }
     }

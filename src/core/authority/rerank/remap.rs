@@ -96,6 +96,7 @@ struct ServiceGroupKey<'p> {
     check: Option<&'p str>,
     answers: AnswerSize,
     family: IpFamily,
+    is_minor: bool,
 }
 
 impl<'p> ServiceGroupKey<'p> {
@@ -107,6 +108,7 @@ impl<'p> ServiceGroupKey<'p> {
             check,
             answers: kind.answers,
             family: kind.family,
+            is_minor: group.is_minor,
         }
     }
 }
@@ -209,6 +211,7 @@ pub(crate) fn remap_reranking(reranking: &RankAdjustments, old: &Plan, new: &Pla
         overloads: reranking.overloads.clone(),
         full_nodes: reranking.full_nodes.clone(),
         omitted_nodes: reranking.omitted_nodes.clone(),
+        cut_slow_starts: reranking.cut_slow_starts.clone(),
         implausible_loads: reranking.implausible_loads.clone(),
         missing_loads: reranking.missing_loads.clone(),
         ..remapped
@@ -282,6 +285,7 @@ impl PlanRemap {
             let previous = previous.and_then(|id| shares.get(usize::from(id.0)).copied());
             previous.unwrap_or(ClusterBalance {
                 home_demand: 0.0,
+                confirmed_demand: 0.0,
                 assigned: 0.0,
                 reported: 0.0,
                 capacity: cluster.total_capacity().unwrap_or_default() as f64,

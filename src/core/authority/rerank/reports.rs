@@ -33,6 +33,7 @@ struct NodeReport<'a> {
 pub(super) struct ClusterReports(Vec<WeightedReport>);
 
 struct WeightedReport {
+    node: Arc<str>,
     report: UtilizationReport,
     weight: f64,
     /// The part of `weight` that is in rotation; above 0.
@@ -134,7 +135,12 @@ impl<'a> NodeReports<'a> {
             let weight = f64::from(node.weight);
             let available_weight = weight * availability(index);
             if available_weight > 0.0 {
-                reports.push(WeightedReport { report, weight, available_weight });
+                reports.push(WeightedReport {
+                    node: Arc::clone(&node.key),
+                    report,
+                    weight,
+                    available_weight,
+                });
             }
         }
         (!reports.is_empty()).then_some(ClusterReports(reports))
@@ -190,7 +196,11 @@ impl ClusterReports {
     ///
     /// A load above 100% counts only as far as a second node confirms it, because one node may use a wrong unit. The
     /// age ignores the oldest quarter of the reports, because a saturated link loses some.
-    pub(super) fn node_load(&self, watermarks: LoadWatermarks) -> UtilizationReport {
+    pub(super) fn node_load(
+        &self,
+        watermarks: LoadWatermarks,
+        omitted: Option<&BTreeSet<Arc<str>>>,
+    ) -> UtilizationReport {
         let mut loads: Vec<f64> = self.0.iter().map(|node| node.report.utilization).collect();
         loads.sort_by(|a, b| b.total_cmp(a));
         let ceiling = loads.get(1).map_or(UTILIZATION_MAX, |second| second.max(1.0));
@@ -200,9 +210,15 @@ impl ClusterReports {
         let lowest = loads[loads.len() - 1];
         let mut utilization = (used / self.available_weight()).clamp(lowest, ceiling);
 
-        // Such busy nodes no longer take the clients of an overloaded one, so only other clusters can.
-        if loads[0] > 1.0 && lowest >= watermarks.middle() {
-            utilization = utilization.max(watermarks.high());
+        // Only other clusters can relieve an overloaded node that is not omitted. A second busy node must confirm that.
+        let mut overloaded = self.0.iter().filter(|node| node.report.utilization > 1.0);
+        let is_unrelieved =
+            overloaded.any(|node| omitted.is_none_or(|omitted| !omitted.contains(&node.node)));
+        if is_unrelieved
+            && let Some(second) = loads.get(1)
+            && *second >= watermarks.middle()
+        {
+            utilization = utilization.max(second.clamp(watermarks.high(), 1.0));
         }
 
         let mut ages: Vec<Duration> = self.0.iter().map(|node| node.report.age).collect();

@@ -92,9 +92,14 @@ impl Snapshot {
         match choose::choose_reachable_cluster(list, reachable_len, first, mapping.slot, |id| pool(route, id))
         {
             Some(choice) if self.recovering.is_empty() => Ok(choice),
-            choice => {
-                self.choose_during_outage(pool, route, nodes, (mapping.list, mapping.slot), list, choice)
-            }
+            choice => self.choose_during_outage(
+                pool,
+                route,
+                nodes,
+                (mapping.list, mapping.slot),
+                (list, first),
+                choice,
+            ),
         }
     }
 
@@ -108,10 +113,10 @@ impl Snapshot {
         route: &ServiceRoute,
         nodes: Option<&NodeSet>,
         (ranked, slot): (&RankedList, u8),
-        list: &[ClusterId],
+        (list, start_rank): (&[ClusterId], u8),
         normal_choice: Option<ClusterChoice>,
     ) -> Result<ClusterChoice, NoClusterReason> {
-        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, slot, pool };
+        let outage = OutageContext { snapshot: self, route, nodes, ranked, list, start_rank, slot, pool };
         match normal_choice {
             Some(choice) => Ok(outage.choice_during_recovery().unwrap_or(choice)),
             None if route.answer == RouteAnswer::Alias => outage.choose_for_alias(),
@@ -161,6 +166,7 @@ impl Snapshot {
                 nodes: None,
                 ranked: mapping.list,
                 list,
+                start_rank: first,
                 slot: mapping.slot,
                 pool,
             }

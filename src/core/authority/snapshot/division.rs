@@ -10,13 +10,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::outage::OutageContext;
 use super::view::{ANSWERS_MAX, AddressBuffer, ServiceView};
-use super::{ClusterPools, has_rotating_slot};
+use super::{ClusterPools, Snapshot, has_rotating_slot};
 use crate::authority::plan::{ClientMapping, RouteRole, ServiceRoute};
 use crate::steering::address_sets::AddressSet;
 use crate::steering::balance::output::StartRanks;
 use crate::steering::choose::{self, ChoiceReason, ClusterChoice, PoolAvailability};
 use crate::steering::client::AddressSource;
+use crate::steering::client_classes::RankedList;
+use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, IpFamily};
 
@@ -40,10 +43,13 @@ const BIT_REVERSED: [u8; SLOTS as usize] = {
 /// A ranking that the load balancer divides, as one resolver sees it.
 #[derive(Clone, Copy)]
 pub(crate) struct Division<'s> {
+    snapshot: &'s Snapshot,
     route: &'s ServiceRoute,
     pools: &'s [Arc<ClusterPools>],
     list: &'s [ClusterId],
+    ranked: &'s RankedList,
     reachable_len: usize,
+    is_failing_open: bool,
     start_ranks: &'s StartRanks,
     divided_slots: &'s [u8; SLOTS as usize],
     resolver_slot: u8,
@@ -81,15 +87,27 @@ impl<'s> ServiceView<'s> {
 
         // With `spread_answers`, this is 1.
         let max_addresses = snapshot.plan.pool_kind(route).answers.max_addresses;
-        let is_recovering = snapshot.recovering.get(usize::from(route.group)) == Some(&true);
         let is_divisible = route.family == IpFamily::V4 && max_addresses > 1 && nodes.is_none();
-        if !is_divisible || !has_rotating_slot(route, source) || is_recovering {
+        if !is_divisible || !has_rotating_slot(route, source) {
+            return None;
+        }
+
+        let pools = snapshot.pools_for_client(route, mapping);
+        let group = usize::from(route.group);
+        let is_failing_open =
+            snapshot.all_down.get(group) == Some(&true) || snapshot.recovering.get(group) == Some(&true);
+        if is_failing_open
+            && snapshot.choose_cluster_in_pools(pools, route, mapping).ok()?.reason != ChoiceReason::ServeAll
+        {
             return None;
         }
 
         Some(Division {
+            snapshot,
             route,
-            pools: snapshot.pools_for_client(route, mapping),
+            pools,
+            ranked: mapping.list,
+            is_failing_open,
             list: reranked.clusters.as_deref().unwrap_or(&mapping.list.clusters),
             reachable_len: mapping.list.reachable_len(),
             start_ranks: reranked.start_ranks.as_deref()?,
@@ -109,7 +127,7 @@ impl<'s> Division<'s> {
     /// For a backup name, chooses a cluster of the ranking that is outside the division, if there is one. Returns `None` if
     /// the name gets the service's own answer, as [`choose::choose_backup`] does.
     pub(crate) fn choose_backup(&self) -> Option<ClusterChoice> {
-        if self.route.role != RouteRole::Backup {
+        if self.route.role != RouteRole::Backup || self.is_failing_open {
             return None;
         }
 
@@ -132,7 +150,7 @@ impl<'s> Division<'s> {
         self.choose_at(first_position(variant_for(rotation)))
     }
 
-    /// Takes one address for each of up to `answers` evenly spaced slots. Returns `None` if no cluster is up.
+    /// Takes one address for each of up to `answers` evenly spaced slots. Returns `None` if no cluster is usable.
     ///
     /// The answer ends at the first slot whose cluster has no further address. Skipping that slot instead would give the
     /// other clusters too many clients. The slots are taken in bit-reversed order, so the first few are spread out too.
@@ -167,11 +185,11 @@ impl<'s> Division<'s> {
             }
 
             let position = first + index * u32::from(SLOTS) / count;
-            let Some(ClusterChoice { cluster, .. }) = self.choose_at(position) else { break };
+            let Some(chosen @ ClusterChoice { cluster, .. }) = self.choose_at(position) else { break };
             let known = clusters[..cluster_count].iter().position(|entry| entry.cluster == cluster);
             let Some(entry) = clusters.get_mut(known.unwrap_or(cluster_count)) else { break };
             if known.is_none() {
-                let set = self.pools[cluster].pool(self.route.kind).sets.get(variant as u16);
+                let set = self.snapshot.addresses_at_slot(self.pools, self.route, &chosen, variant as u16);
                 *entry = ClusterAddresses { cluster, addresses: set.as_bytes().as_chunks().0, taken: 0 };
                 cluster_count += 1;
 
@@ -206,16 +224,28 @@ impl<'s> Division<'s> {
         counts
     }
 
-    /// Returns `None` unless a cluster is up.
+    /// Returns `None` unless a cluster is up, or the service fails open.
     #[inline(always)]
     fn choose_at(&self, position: u32) -> Option<ClusterChoice> {
         let slot = self.divided_slots[(position % u32::from(SLOTS)) as usize];
         let start_rank = self.start_ranks[usize::from(slot % SLOTS)];
+        if self.is_failing_open {
+            return self.choose_failed_cluster(start_rank, slot);
+        }
+
         let choice =
             choose::choose_reachable_cluster(self.list, self.reachable_len, start_rank, slot, |id| {
                 self.availability(id)
             })?;
         (!matches!(choice.reason, ChoiceReason::Short | ChoiceReason::Unknown)).then_some(choice)
+    }
+
+    #[cold]
+    fn choose_failed_cluster(&self, start_rank: u8, slot: u8) -> Option<ClusterChoice> {
+        let Division { snapshot, route, ranked, list, .. } = *self;
+        let pool = |_: &ServiceRoute, id| self.availability(id);
+        let outage = OutageContext { snapshot, route, nodes: None, ranked, list, start_rank, slot, pool };
+        outage.apply_all_down(AllDownAction::ServeAll)
     }
 
     #[inline(always)]

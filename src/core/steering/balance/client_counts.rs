@@ -9,7 +9,8 @@
 
 use std::time::Duration;
 
-use super::input::{BalanceInput, WeightedList};
+use super::cluster_view::ClusterView;
+use super::input::WeightedList;
 use super::settings::BalanceConfig;
 use super::slot_state::SlotPlacement;
 use crate::steering::slots::SLOTS;
@@ -91,7 +92,7 @@ impl ClientCounts {
     /// Moves the clients toward `placement`. If none are counted yet, the `estimate` of their demand is already there.
     pub(super) fn follow(
         &mut self,
-        input: &BalanceInput<'_>,
+        views: &[ClusterView],
         config: &BalanceConfig,
         list: &WeightedList<'_>,
         placement: Option<&SlotPlacement>,
@@ -107,7 +108,7 @@ impl ClientCounts {
         let are_clients_slow = was_relieved
             && elapsed < config.follow_time
             && home.demand > SLOW_CLIENTS_RATIO * home.share * total
-            && input.clusters()[home.cluster].reports_at_least(config.watermarks.low(), config.report_expiry);
+            && views[home.cluster].has_node_load_of(config.watermarks.low());
         let pace = if are_clients_slow { SLOW_CLIENTS_PACE } else { 1.0 };
         let mean_delay = config.follow_time / 2;
         let progress = if is_new { 1.0 } else { (pace * elapsed.div_duration_f64(mean_delay)).min(1.0) };
@@ -163,7 +164,6 @@ impl ClientCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::steering::balance::input::ClusterCapacity;
     use crate::topology::cluster::ClusterId;
 
     fn ranked_list(clusters: &[ClusterId; 2]) -> WeightedList<'_> {
@@ -173,11 +173,10 @@ mod tests {
     /// Runs one second with two lists, whose estimates are 100 and 20. `placement` is that of the first.
     fn step(counts: &mut [ClientCounts; 2], placement: Option<&SlotPlacement>, loads: [f64; 2]) {
         let lists = [ranked_list(&[ClusterId(0), ClusterId(1)]), ranked_list(&[ClusterId(1), ClusterId(0)])];
-        let clusters = [ClusterCapacity::new(100.0, &[u64::MAX], None).unwrap(); 2];
-        let input = BalanceInput::new(&lists, &clusters).unwrap();
+        let views = [ClusterView::default(); 2];
         let config = BalanceConfig::default();
-        counts[0].follow(&input, &config, &lists[0], placement, 100.0, Duration::from_secs(1));
-        counts[1].follow(&input, &config, &lists[1], None, 20.0, Duration::from_secs(1));
+        counts[0].follow(&views, &config, &lists[0], placement, 100.0, Duration::from_secs(1));
+        counts[1].follow(&views, &config, &lists[1], None, 20.0, Duration::from_secs(1));
 
         let mut totals = loads.map(|load| Some(ClusterTotal::new(load)));
         counts.iter().for_each(|counts| counts.add_to(&mut totals));

@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cluster_view::ClusterView;
 use super::input::BalanceInput;
-use super::neighbor_limits::find_major_kinds;
 use super::relief::Headroom;
 use super::settings::{BalanceConfig, PRICE_MAX_MS};
 use super::slot_state::count_fitting_slots;
@@ -21,6 +21,7 @@ use super::working_state::{MoveConstraint, SlotGroup, StepState};
 struct Failover {
     /// With their indexes in the [`StepState`].
     groups: Vec<(u32, SlotGroup)>,
+    /// Without those of minor services.
     pool_kinds: BTreeSet<usize>,
     /// The slots of all groups, as a bit mask.
     slots: u64,
@@ -28,7 +29,7 @@ struct Failover {
     demand: f64,
 }
 
-/// A cluster's pools of the [major kinds](find_major_kinds), without those that closed more than a `hold` ago. Reports
+/// A cluster's pools, without those of minor services, and those that closed more than a `hold` ago. Reports
 /// have shown where their clients are.
 #[derive(Clone, Default)]
 struct HomePools {
@@ -64,17 +65,17 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
         return;
     }
 
-    let major_kinds = find_major_kinds(input);
-    let homes = collect_home_pools(input, state, &major_kinds);
-    let failovers = collect_failovers(input, state, &homes, &major_kinds);
+    let homes = collect_home_pools(input, state);
+    let failovers = collect_failovers(input, state, &homes);
 
     let loads = compute_other_loads(input, state, &failovers, &homes);
     let kind = Headroom::Planned(config.watermarks.middle());
     let mut spare = Vec::new();
-    for ((cluster, load), home) in input.clusters().iter().zip(loads).zip(&homes) {
+    for (index, (cluster, home)) in input.clusters().iter().zip(&homes).enumerate() {
         // A cluster that has just lost some pools may be about to lose the others.
         let cluster = cluster.scaled_by(home.open_fraction());
-        spare.push(kind.measure(&cluster, load, config).max(0.0));
+        let view = ClusterView { planned_load: loads[index], ..state.clusters[index] };
+        spare.push(kind.measure(&cluster, &view).max(0.0));
     }
 
     let arrivals: Vec<Vec<f64>> =
@@ -97,16 +98,12 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
 }
 
 /// The result is indexed by cluster.
-fn collect_home_pools(
-    input: &BalanceInput<'_>,
-    state: &StepState,
-    major_kinds: &BTreeSet<usize>,
-) -> Vec<HomePools> {
+fn collect_home_pools(input: &BalanceInput<'_>, state: &StepState) -> Vec<HomePools> {
     let mut homes = vec![HomePools::default(); input.clusters().len()];
     for group in &state.groups {
         let list = &input.lists()[group.list as usize];
         let is_at_home = group.initial_rank == 0 || group.first_open_rank == 0;
-        if !major_kinds.contains(&list.pool_kind()) || !is_at_home && !has_left_recently(group) {
+        if list.is_minor() || !is_at_home && !has_left_recently(group) {
             continue;
         }
 
@@ -124,17 +121,18 @@ fn collect_failovers(
     input: &BalanceInput<'_>,
     state: &StepState,
     homes: &[HomePools],
-    major_kinds: &BTreeSet<usize>,
 ) -> BTreeMap<usize, Failover> {
     let mut failovers: BTreeMap<usize, Failover> = BTreeMap::new();
     for (index, group) in (0..).zip(&state.groups) {
         let list = &input.lists()[group.list as usize];
         // A list without IPv6 networks has no weight in that family, but its resolvers still send AAAA queries.
-        let may_have_audience = list.weight() == 0.0 && major_kinds.contains(&list.pool_kind());
+        let may_have_audience = list.weight() == 0.0 && !list.is_minor();
         if group.constraint == MoveConstraint::Forced && (group.slot_demand > 0.0 || may_have_audience) {
             let failover = failovers.entry(list.cluster_at(group.initial_rank)).or_default();
             failover.groups.push((index, *group));
-            failover.pool_kinds.insert(list.pool_kind());
+            if !list.is_minor() {
+                failover.pool_kinds.insert(list.pool_kind());
+            }
             failover.slots |= group.slots;
         }
     }
@@ -146,7 +144,7 @@ fn collect_failovers(
         }
 
         let closed = &homes[*cluster];
-        if !failover.pool_kinds.is_disjoint(major_kinds) && closed.demand_of(&failover.pool_kinds) == 0.0 {
+        if !failover.pool_kinds.is_empty() && closed.demand_of(&failover.pool_kinds) == 0.0 {
             failover.demand += closed.total_demand();
         }
     }
@@ -166,7 +164,7 @@ fn compute_other_loads(
     failovers: &BTreeMap<usize, Failover>,
     homes: &[HomePools],
 ) -> Vec<f64> {
-    let mut loads = state.load.clone();
+    let mut loads = state.planned_loads();
     for group in &state.groups {
         let list = &input.lists()[group.list as usize];
         let load = &mut loads[list.cluster_at(group.rank)];

@@ -4,11 +4,8 @@
 //! slots is *safe* if the neighbor could carry them even then. If no list exceeds that number, any mix of lists fits too.
 //! [Failover](super::failover) makes the same assumption.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::input::BalanceInput;
 use super::slot_state::count_fitting_slots;
-use crate::steering::failover_load::NOTICEABLE_SHARE;
 use crate::steering::slots::SLOTS;
 
 #[derive(Clone, Debug, Default)]
@@ -23,25 +20,24 @@ pub(super) struct NeighborLimits {
 
 impl NeighborLimits {
     /// Starts with no slots placed. `slot_demands` has the confirmed demand of one slot of each list.
-    pub(super) fn reset(&mut self, input: &BalanceInput<'_>, slot_demands: impl Iterator<Item = f64>) {
-        let major_kinds = find_major_kinds(input);
-
-        // By home, the demand of all lists, and of those that cannot have its audience.
-        let mut all = vec![0.0; input.clusters().len()];
-        let mut minor = all.clone();
+    pub(super) fn reset(
+        &mut self,
+        input: &BalanceInput<'_>,
+        slot_demands: impl Iterator<Item = f64>,
+        is_negligible: &[bool],
+    ) {
+        let mut by_home = vec![0.0; input.clusters().len()];
         for (list, demand) in input.lists().iter().zip(slot_demands) {
             let Some(home) = list.clusters().first() else { continue };
-            all[usize::from(home.0)] += demand;
-            if !major_kinds.contains(&list.pool_kind()) {
-                minor[usize::from(home.0)] += demand;
-            }
+            by_home[usize::from(home.0)] += demand;
         }
 
         self.worst_slot_demands.clear();
-        for list in input.lists() {
-            let demands = if major_kinds.contains(&list.pool_kind()) { &all } else { &minor };
-            self.worst_slot_demands
-                .push(list.clusters().first().map_or(0.0, |home| demands[usize::from(home.0)]));
+        for (list, is_negligible) in input.lists().iter().zip(is_negligible) {
+            self.worst_slot_demands.push(match list.clusters().first() {
+                Some(home) if !is_negligible => by_home[usize::from(home.0)],
+                _ => 0.0,
+            });
         }
 
         self.spare = vec![f64::INFINITY; input.clusters().len()];
@@ -83,16 +79,4 @@ impl NeighborLimits {
             count_fitting_slots(SLOTS.into(), self.spare[cluster], self.worst_slot_demands[list as usize]);
         safe as i32 - i32::from(self.placed_slots[list as usize * self.spare.len() + cluster])
     }
-}
-
-/// Returns the pool kinds that may have a cluster's audience, unlike that of a service with a low `demand`.
-pub(super) fn find_major_kinds(input: &BalanceInput<'_>) -> BTreeSet<usize> {
-    let mut weights: BTreeMap<usize, f64> = BTreeMap::new();
-    for list in input.lists() {
-        *weights.entry(list.pool_kind()).or_default() += list.weight();
-    }
-
-    let largest = weights.values().copied().fold(0.0, f64::max);
-    weights.retain(|_, weight| *weight > NOTICEABLE_SHARE * largest);
-    weights.into_keys().collect()
 }

@@ -86,6 +86,8 @@ pub struct ClusterBalance {
     /// The demand of the cluster's home clients, wherever they are now: clients that rank it first and for
     /// which it is open.
     pub home_demand: f64,
+    /// The demand that reports have confirmed for the clients that rank the cluster first, also while it is closed.
+    pub confirmed_demand: f64,
     /// The demand that the table assigns to the cluster.
     pub assigned: f64,
     /// The load according to the latest reports, or 0.0 without any. It includes clients that the table assigns

@@ -34,11 +34,10 @@ pub(super) fn classify_ruled_slots(
     state: &StepState,
 ) -> Vec<RuledSlots> {
     let mut classes = Vec::new();
-    for ((cluster, trend), unruled) in
-        input.clusters().iter().zip(trends).zip(find_unruled_slots(input, state))
+    for ((cluster, trend), unruled) in state.clusters.iter().zip(trends).zip(find_unruled_slots(input, state))
     {
         // A cluster whose reports have stopped keeps shedding by its estimate.
-        let report = cluster.node_load(config.report_expiry);
+        let report = cluster.node_load;
         classes.push(match report {
             None => RuledSlots::Leave,
             Some(report)

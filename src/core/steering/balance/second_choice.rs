@@ -27,7 +27,7 @@ pub type SecondChoices = [ClusterId; SLOTS as usize];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SecondChoiceTable {
-    /// By list; `None` while no cluster of the list's clients reports its load.
+    /// By list; `None` for a negligible one, and while no cluster of the list's clients reports its load.
     pub rows: Vec<Option<Arc<SecondChoices>>>,
     /// The highest recent load of each cluster.
     pub peak_loads: Vec<f64>,
@@ -67,7 +67,7 @@ impl SecondChoiceTable {
         spread_limits: &[SpreadLimit],
         elapsed: Duration,
     ) {
-        if !state.is_load_known.contains(&true) {
+        if !state.clusters.iter().any(|view| view.is_load_known) {
             self.rows.clear();
             return;
         }
@@ -76,9 +76,10 @@ impl SecondChoiceTable {
         let watermarks = [config.watermarks.high(), config.watermarks.middle(), config.watermarks.low()];
         let mut offers = Vec::new();
         for (index, (cluster, peak)) in input.clusters().iter().zip(&mut self.peak_loads).enumerate() {
-            let report = cluster.node_load(config.report_expiry);
-            let load =
-                state.load[index].max(report.map_or(0.0, |report| report.utilization * cluster.capacity()));
+            let report = state.clusters[index].node_load;
+            let load = state.clusters[index]
+                .planned_load
+                .max(report.map_or(0.0, |report| report.utilization * cluster.capacity()));
             *peak = if report.is_some() {
                 (*peak * decay).max(load.min(cluster.capacity()))
             } else {
@@ -101,8 +102,11 @@ impl SecondChoiceTable {
             self.cursor = index + 1;
 
             let row = &mut self.rows[index];
-            let choices =
-                context.divide_list(&input.lists()[index], placements[index].as_deref(), row.as_deref());
+            let choices = if state.is_negligible[index] {
+                None
+            } else {
+                context.divide_list(&input.lists()[index], placements[index].as_deref(), row.as_deref())
+            };
             if choices.as_ref() != row.as_deref() {
                 *row = choices.map(Arc::new);
             }
@@ -126,7 +130,7 @@ impl SecondChoiceContext<'_> {
         let mut is_load_known = false;
         for (rank, slots) in placed.chain(at_home) {
             assign(&mut choices, slots, list.clusters()[usize::from(rank)]);
-            if self.state.is_load_known[list.cluster_at(rank)] {
+            if self.state.clusters[list.cluster_at(rank)].is_load_known {
                 is_load_known = true;
                 let remaining =
                     self.divide_by_spare(list, rank, slots, previous_slots.as_deref(), &mut choices);
@@ -147,7 +151,7 @@ impl SecondChoiceContext<'_> {
     ) -> u64 {
         let current = list.cluster_at(current_rank);
         let peak_load = self.peak_loads[current];
-        let home_slot_demand = self.state.home_demand[list.cluster_at(0)] / f64::from(SLOTS);
+        let home_slot_demand = self.state.clusters[list.cluster_at(0)].home_demand / f64::from(SLOTS);
         let slot_demand = (peak_load / f64::from(slots.count_ones()))
             .min(home_slot_demand)
             .max(peak_load / f64::from(SLOTS));

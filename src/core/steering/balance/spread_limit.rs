@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::input::ClusterCapacity;
+use super::cluster_view::ClusterView;
 use super::settings::BalanceConfig;
 use crate::steering::slots::SLOTS;
 
@@ -25,20 +25,17 @@ impl SpreadLimit {
     /// `severity` is that of the cluster's [overload](super::trend).
     pub(super) fn update(
         &mut self,
-        cluster: &ClusterCapacity<'_>,
+        cluster: &ClusterView,
         config: &BalanceConfig,
         severity: f64,
         elapsed: Duration,
     ) {
-        let BalanceConfig { watermarks, report_expiry, .. } = *config;
+        let watermarks = config.watermarks;
         let gradual_change = CHANGE_PER_SEC * elapsed.as_secs_f64();
-        if !cluster.reports_at_least(watermarks.low(), report_expiry) {
+        if !cluster.has_node_load_of(watermarks.low()) {
             let growth = (gradual_change * self.0).max(MIN_GROWTH_PER_SEC * elapsed.as_secs_f64());
             self.0 = (self.0 + growth).min(SLOTS.into());
-        } else if cluster
-            .valid_report(report_expiry)
-            .is_some_and(|total| total.utilization >= watermarks.full())
-        {
+        } else if cluster.total_load.is_some_and(|total| total.utilization >= watermarks.full()) {
             // The severity is 0.0 if most of the excess is on one node.
             self.0 *= (1.0 - severity / 2.0).min(1.0 / (1.0 + gradual_change));
         }

@@ -9,7 +9,8 @@
 
 use std::time::Duration;
 
-use super::input::{ClusterCapacity, UtilizationReport};
+use super::cluster_view::ClusterView;
+use super::input::UtilizationReport;
 use super::settings::BalanceConfig;
 use crate::base::time::duration_to_millis;
 
@@ -68,12 +69,12 @@ impl LoadTrend {
     /// Returns the severity, which is 0.0 unless a new report confirms an overload.
     pub(super) fn update(
         &mut self,
-        cluster: &ClusterCapacity<'_>,
+        cluster: &ClusterView,
         config: &BalanceConfig,
         now_ms: u64,
         elapsed: Duration,
     ) -> f64 {
-        let Some(report) = cluster.node_load(config.report_expiry) else {
+        let Some(report) = cluster.node_load else {
             *self = LoadTrend::default();
             return 0.0;
         };
@@ -106,12 +107,16 @@ impl LoadTrend {
     }
 
     /// Returns whether the cluster has been full for a while, and will not stop being so soon.
-    pub(super) fn is_stuck(&self, cluster: &ClusterCapacity<'_>, config: &BalanceConfig) -> bool {
-        let Some((report, average)) = cluster.node_load(config.report_expiry).zip(self.average) else {
+    pub(super) fn is_stuck(&self, cluster: &ClusterView, config: &BalanceConfig) -> bool {
+        let Some((report, average)) = cluster.node_load.zip(self.average) else {
             return false;
         };
         let fall = PROJECTED_FALL * (average - report.utilization);
         self.full_time >= RELIEF_TIME && report.utilization - fall >= config.watermarks.full()
+    }
+
+    pub(super) fn average(&self) -> Option<f64> {
+        self.average
     }
 
     pub(super) fn is_growing(&self) -> bool {

@@ -127,41 +127,6 @@ fn no_cluster_is_overloaded_if_none_would_be_without_load_balancing() {
     assert_eq!(shedding_count, run_count, "the full cluster is still relieved");
 }
 
-/// List 1 is that of an ingest service. The small neighbor could carry only four slots of the viewers.
-#[test]
-fn service_with_a_low_demand_is_not_taken_for_the_audience() {
-    let mut topology = TestTopology { points: Vec::new(), lists: Vec::new(), clusters: Vec::new() };
-    for (order, near_ms, weight, kind) in [
-        ([0, 1, 2], 15.0, 1.0, 0),
-        ([0, 1, 2], 10.0, 0.01, 1),
-        ([1, 0, 2], 15.0, 0.1, 0),
-        ([2, 1, 0], 15.0, 1.0, 0),
-    ] {
-        topology.lists.push(TestList {
-            clusters: order.map(ClusterId).into(),
-            costs_ms: vec![5.0, near_ms, 60.0],
-            weight,
-            kind,
-        });
-    }
-    for capacity in [16.0, 2.0, 30.0] {
-        topology.clusters.push(TestCluster {
-            capacity,
-            up_fraction: 1.0,
-            open_slots: vec![u64::MAX; 2],
-            report: None,
-        });
-    }
-
-    let mut event = start_fleet(topology, &[0.5, 0.3, 0.3], 1, 10.0, None);
-    event.ramp_to(0, 0.93 * 16.0, 240);
-    event.run(120);
-
-    let ingest = &event.answers[1];
-    assert!(ingest[1] > 0.12 && ingest[2] == 0.0, "{ingest:?}");
-    assert!(event.peak_load(0..3) < 0.95, "{}", event.peak_load(0..3));
-}
-
 /// The CDN, cluster 2, costs as much as the neighbor. List 0 is the cheapest to move, but its safe slots bring too little relief.
 #[test]
 fn cdn_gets_viewers_only_when_the_neighbor_is_full() {

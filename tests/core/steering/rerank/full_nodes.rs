@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::export;
@@ -70,7 +71,9 @@ fn full_node_gets_no_new_clients_while_the_rest_has_room() {
         ([0.82, 0.8, 0.8, 0.8], &[1, 2, 3]),
         ([0.7, 0.65, 0.65, 0.65], &[0, 1, 2, 3]),
         ([3.0, 0.9, 0.9, 0.9], &[0, 1, 2, 3]),
-        ([1.0, 0.99, 0.98, 0.1], &[2, 3]),
+        ([1.0, 0.99, 0.98, 0.1], &[0, 1, 2, 3]),
+        ([1.0, 0.99, 0.1, 0.1], &[0, 1, 2, 3]),
+        ([1.0, 0.8, 0.5, 0.5], &[1, 2, 3]),
     ] {
         report(&mut sim, &loads);
         assert_eq!(resolve(&sim, "s", 0), expected, "{loads:?}");
@@ -78,8 +81,53 @@ fn full_node_gets_no_new_clients_while_the_rest_has_room() {
     }
 
     // The omitted nodes return at once if the others fail.
+    mark_down(&mut sim, "sin/sin-2");
     mark_down(&mut sim, "sin/sin-3");
-    assert_eq!(resolve(&sim, "s", 0), [0, 1, 2]);
+    assert_eq!(resolve(&sim, "s", 0), [0, 1]);
+}
+
+/// Returns a cluster whose last node has just returned from an outage.
+fn start_with_returned_node(node_count: usize) -> SimServer {
+    let mut sim = start_all_up(&config_files(node_count, ""));
+    let name = format!("sin/sin-{}", node_count - 1);
+    mark_down(&mut sim, &name);
+    sim.advance(Duration::from_secs(10));
+    mark_up(&mut sim, &name);
+    sim
+}
+
+#[test]
+fn one_of_two_nodes_is_never_omitted() {
+    let mut sim = start_with_returned_node(2);
+    sim.advance(Duration::from_secs(60));
+    for loads in [[0.8, 0.001], [0.97, 0.82], [1.2, 0.3]] {
+        report(&mut sim, &loads);
+        assert_eq!(resolve(&sim, "s", 0), [0, 1], "{loads:?}");
+    }
+}
+
+#[test]
+fn low_load_counts_only_while_a_returned_node_gains_clients() {
+    let mut sim = start_with_returned_node(3);
+    for (minutes, loads, expected) in [
+        (1, [0.81, 0.8, 0.001], &[0, 1, 2][..]),
+        (1, [0.81, 0.8, 0.1], &[1, 2]),
+        (30, [0.81, 0.8, 0.1], &[0, 1, 2]),
+    ] {
+        sim.advance(Duration::from_mins(minutes));
+        report(&mut sim, &loads);
+        assert_eq!(resolve(&sim, "s", 0), expected, "{loads:?} at {:?}", sim.uptime());
+    }
+}
+
+#[test]
+fn slow_start_yields_only_to_a_full_node_and_does_not_resume() {
+    let mut sim = start_with_returned_node(2);
+    for (load, networks) in [(0.9, 1..80), (1.0, 256..257), (0.7, 256..257)] {
+        report(&mut sim, &[load, 0.05]);
+        let count = (0..256).filter(|network| resolve(&sim, "s", *network) == [0, 1]).count();
+        assert!(networks.contains(&count), "{load}: {count}");
+    }
 }
 
 #[test]
@@ -261,15 +309,17 @@ fn no_node_is_overloaded_while_its_cluster_has_room() {
 
     for disturbance in [Weak, Busy, Added, Restarted, FalseReport, FalselyIdle] {
         let is_harmless = matches!(disturbance, FalseReport | FalselyIdle);
+        // Most nodes must stay in the answers, so a busy one can get a part of a stopped neighbor's viewers.
+        let limit = if disturbance == Restarted { 1.1 } else { 1.05 };
         let mut peak_without_reports: f64 = 0.0;
         for seed in 0..quick_or_full(3, 20) {
             let run = |has_reports| Audience::random(&mut SeededRng::new(seed), disturbance).run(has_reports);
             let peak = run(true);
-            assert!(peak <= 1.05, "{disturbance:?}, seed {seed}: a node reached {peak:.2}");
-            if peak_without_reports <= 1.05 && !is_harmless {
+            assert!(peak <= limit, "{disturbance:?}, seed {seed}: a node reached {peak:.2}");
+            if peak_without_reports <= limit && !is_harmless {
                 peak_without_reports = run(false);
             }
         }
-        assert!(is_harmless || peak_without_reports > 1.05, "{disturbance:?} overloads no node");
+        assert!(is_harmless || peak_without_reports > limit, "{disturbance:?} overloads no node");
     }
 }

@@ -100,7 +100,7 @@ impl Platform {
 
     /// Returns whether some assignment of the viewers to healthy, allowed nodes stays within `utilization`. By Hall's
     /// theorem, that is so if each set of audiences fits on the nodes that any of them can use.
-    fn fits_within(&self, utilization: f64, may_use: impl Fn(&Audience, &Node) -> bool) -> bool {
+    pub(super) fn fits_within(&self, utilization: f64, may_use: impl Fn(&Audience, &Node) -> bool) -> bool {
         let mut demands: BTreeMap<u32, f64> = BTreeMap::new();
         for audience in self.audiences.iter().filter(|audience| audience.service == Service::Play) {
             let mut nodes = 0;

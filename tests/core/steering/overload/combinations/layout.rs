@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use steerdns_core::topology::cluster::IpFamily;
 
+use super::reports::{LoadSource, Reporting};
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::MemoryFiles;
 
@@ -41,13 +42,24 @@ pub(super) struct Layout {
     pub(super) has_share: bool,
     /// The site whose last node is full at 70% of its configured capacity.
     pub(super) weak_site: Option<usize>,
+    /// The highest load of a site at the start. The lowest is 30%.
+    pub(super) max_load_percent: usize,
+    /// The mean time between two connections of a viewer.
+    pub(super) connection_secs: f64,
+    pub(super) reporting: Reporting,
+    /// The `demand` of each further service. They share one check, and have no viewers.
+    pub(super) channels: Vec<f64>,
+    pub(super) has_ingest_backup: bool,
+    /// Whether `ingest` uses the check of `play`.
+    pub(super) has_shared_check: bool,
+    pub(super) is_balancing_off: bool,
 }
 
 impl Layout {
     /// Equal sites of four nodes, with the default `ramp` and no other feature.
     pub(super) fn uniform() -> Layout {
         let sites = SITES.map(|_| Site { nodes: 4, capacity: 100.0, min_nodes: 1, ramp_secs: 30 });
-        Layout { sites: sites.into(), ..Layout::default() }
+        Layout { sites: sites.into(), max_load_percent: 70, connection_secs: 10.0, ..Layout::default() }
     }
 
     pub(super) fn random(rng: &mut SeededRng) -> Layout {
@@ -74,6 +86,27 @@ impl Layout {
             has_only: rng.next_bool(30),
             has_share: rng.next_bool(20),
             weak_site: rng.next_bool(30).then(|| rng.next_below(SITES.len())),
+            ..Layout::uniform()
+        }
+    }
+
+    /// Also draws what can keep a cluster overloaded for minutes, such as long connections and slow reports.
+    pub(super) fn random_wide(rng: &mut SeededRng) -> Layout {
+        let mut layout = Layout::random(rng);
+        for site in &mut layout.sites {
+            site.nodes = [1, 2, 2, 2, 3, 3, 4, 5, 6, 7, 8][rng.next_below(11)];
+            site.min_nodes = site.min_nodes.min(site.nodes);
+        }
+
+        let channel_count = if rng.next_bool(50) { 0 } else { rng.next_below(24) };
+        Layout {
+            max_load_percent: [50, 85][rng.next_below(2)],
+            connection_secs: [10.0, 10.0, 30.0, 120.0, 600.0][rng.next_below(5)],
+            reporting: Reporting::random(rng),
+            channels: (0..channel_count).map(|_| [0.01, 1.0, 1.0, 3.0][rng.next_below(4)]).collect(),
+            has_ingest_backup: rng.next_bool(50),
+            has_shared_check: rng.next_bool(30),
+            ..layout
         }
     }
 
@@ -104,9 +137,17 @@ impl Layout {
     }
 
     fn format_clusters(&self) -> String {
-        let mut text = String::from(
-            "[check.play]\nkind = 'tcp'\nport = 80\n[check.ingest]\nkind = 'tcp'\nport = 1935\n",
-        );
+        let mut text = String::from(match self.reporting.source {
+            LoadSource::Counter => {
+                "[check.play]\nkind = 'http'\nload = { json = '/sent', max = 1, rate = true }\n"
+            }
+            LoadSource::Gauge | LoadSource::Push => "[check.play]\nkind = 'tcp'\nport = 80\n",
+        });
+        text += "[check.ingest]\nkind = 'tcp'\nport = 1935\n[check.channel]\nkind = 'tcp'\nport = 81\n";
+        if self.is_balancing_off {
+            text += "[balance]\nenabled = false\n";
+        }
+
         for (index, (site, (key, _))) in self.sites.iter().zip(SITES).enumerate() {
             let Site { capacity, min_nodes, ramp_secs, .. } = site;
             writeln!(text, "[cluster.{key}]\nplace = '{key}'\ncapacity_per_node = {capacity}").unwrap();
@@ -133,11 +174,23 @@ impl Layout {
             (self.has_share, "share = { own = 90, fra = 10 }"),
             (self.has_prefer, "[[service.play.rule]]\nfrom = { country = ['ID'] }\nprefer = ['sin']"),
             (self.has_only, "[[service.play.rule]]\nfrom = { country = ['TH'] }\nonly = ['bkk', 'jkt']"),
-            (true, "[service.ingest]\ncheck = 'ingest'\ndemand = 0.01"),
+            (true, "[service.ingest]\ndemand = 0.01"),
+            (true, if self.has_shared_check { "check = 'play'" } else { "check = 'ingest'" }),
             (self.has_roles, "role = 'ingest'"),
-            (true, "[[service.ingest.rule]]\nonly = ['sin', 'fra']"),
+            (self.has_ingest_backup, "backup = 'ingest-backup'"),
+            (self.has_ingest_backup, "[[service.ingest.rule]]\nonly = ['sin', 'bkk', 'fra']"),
+            (!self.has_ingest_backup, "[[service.ingest.rule]]\nonly = ['sin', 'fra']"),
         ];
-        parts.iter().filter(|(is_present, _)| *is_present).map(|(_, text)| format!("{text}\n")).collect()
+        let present = parts.iter().filter(|(is_present, _)| *is_present);
+        let mut text: String = present.map(|(_, text)| format!("{text}\n")).collect();
+
+        for (number, demand) in self.channels.iter().enumerate() {
+            writeln!(text, "[service.channel-{number}]\ncheck = 'channel'\ndemand = {demand}").unwrap();
+            if self.has_roles {
+                text += "role = 'edge'\n";
+            }
+        }
+        text
     }
 }
 

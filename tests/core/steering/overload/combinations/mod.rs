@@ -3,16 +3,19 @@
 //! `STEERDNS_SEEDS=1000` runs more seeds, and `STEERDNS_FIRST_SEED` reproduces a failure. With one seed, `-- --nocapture`
 //! shows the loads over time.
 
+mod comparison;
+mod continuity;
 mod invariants;
 mod layout;
 mod limits;
 mod platform;
+mod reports;
 
 use std::collections::BTreeMap;
 
 use self::invariants::{Invariant, Violation};
 use self::layout::{Layout, SITES};
-use self::platform::{Platform, Service};
+use self::platform::{Audience, Node, Platform, Service};
 use crate::support::quick_or_full;
 use crate::support::seeded_rng::SeededRng;
 
@@ -39,6 +42,17 @@ enum Incident {
     Reload,
     /// All nodes work again, and all overrides are cleared.
     Repair,
+    /// The node with this index passes its checks, but serves no client.
+    ServeNobody(usize),
+    /// The node with this index reports half of its load.
+    ReportTooLittle(usize),
+    /// The node with this index has other work for ten seconds.
+    Job(usize),
+    /// Like `Surge`, but the new viewers arrive over 40 seconds, and follow the answers.
+    Kickoff(usize),
+    RestartNameserver,
+    /// All probes fail for this many seconds, which viewers do not notice.
+    FailProbes(u32),
 }
 
 impl Incident {
@@ -87,8 +101,37 @@ impl Platform {
             Incident::Surge(percent) => self.surge(site, percent),
             Incident::Reload => self.sim.reload(&self.layout.to_files()).unwrap(),
             Incident::Repair => self.repair(),
+            Incident::ServeNobody(index) => self.node_at(site, index).is_broken = true,
+            Incident::ReportTooLittle(index) => self.node_at(site, index).meter.scale = 0.5,
+            Incident::Job(index) => {
+                self.node_at(site, index).other_load = 0.2;
+                self.run_for(10);
+                self.node_at(site, index).other_load = 0.0;
+            }
+            Incident::Kickoff(percent) => self.kick_off(site, percent),
+            Incident::RestartNameserver => self.restart_nameserver(),
+            Incident::FailProbes(secs) => {
+                self.set_probes_blocked(site, true);
+                self.run_for(secs);
+                self.set_probes_blocked(site, false);
+            }
         }
         self.probe();
+    }
+
+    fn node_at(&mut self, site: usize, index: usize) -> &mut Node {
+        self.nodes.iter_mut().filter(|node| node.site == site).nth(index).unwrap()
+    }
+
+    /// The server notices the change at half of the sites first.
+    fn set_probes_blocked(&mut self, first_site: usize, is_blocked: bool) {
+        for offsets in [[0, 1], [2, 3]] {
+            for offset in offsets {
+                self.are_probes_blocked[(first_site + offset) % SITES.len()] = is_blocked;
+            }
+            self.probe();
+            self.run_for(1);
+        }
     }
 
     /// If a whole site crashes, its players switch to the backup name before the server notices, and stay there.
@@ -112,21 +155,38 @@ impl Platform {
         self.probe();
     }
 
-    fn surge(&mut self, site: usize, percent: usize) {
+    fn local_viewers(&mut self, site: usize) -> impl Iterator<Item = &mut Audience> {
+        let viewers = self.audiences.iter_mut().filter(|audience| audience.service == Service::Play);
+        viewers.filter(move |audience| audience.home == site)
+    }
+
+    /// Returns the factor that brings the site's viewers to `percent` of its capacity.
+    fn growth_factor(&mut self, site: usize, percent: usize) -> f64 {
         let size = &self.layout.sites[site];
         let viewers = size.capacity * (size.nodes * percent) as f64 / 100.0;
-        let local = self
-            .audiences
-            .iter_mut()
-            .filter(|audience| audience.service == Service::Play && audience.home == site);
-        let local: Vec<_> = local.collect();
-        let factor = viewers / local.iter().map(|audience| audience.viewers).sum::<f64>();
-        local.into_iter().for_each(|audience| audience.viewers *= factor);
+        viewers / self.local_viewers(site).map(|audience| audience.viewers).sum::<f64>()
+    }
+
+    fn surge(&mut self, site: usize, percent: usize) {
+        let factor = self.growth_factor(site, percent);
+        self.local_viewers(site).for_each(|audience| audience.viewers *= factor);
+    }
+
+    fn kick_off(&mut self, site: usize, percent: usize) {
+        let factor = self.growth_factor(site, percent).max(1.0).powf(1.0 / 40.0);
+        for _ in 0..40 {
+            for audience in self.local_viewers(site) {
+                audience.viewers *= factor;
+                audience.connected.iter_mut().for_each(|share| *share /= factor);
+            }
+            self.run_for(1);
+        }
     }
 
     fn repair(&mut self) {
         for node in &mut self.nodes {
             node.works = [[true; 2]; 2];
+            node.is_broken = false;
             if std::mem::take(&mut node.is_drained) {
                 self.sim
                     .apply_override("clear", &format!("{}/{}", SITES[node.site].0, node.key), None)
@@ -143,8 +203,8 @@ impl Platform {
         }
 
         print!("\n  nodes");
-        for (index, node) in self.nodes.iter().enumerate() {
-            print!(" {:.0}%", 100.0 * self.viewers_on(index) / node.capacity);
+        for index in 0..self.nodes.len() {
+            print!(" {:.0}%", 100.0 * self.node_load(index));
         }
 
         let adjustments = &self.sim.snapshot.rank_adjustments;
@@ -153,10 +213,11 @@ impl Platform {
             .iter()
             .map(|cluster| (cluster.assigned.round(), cluster.capacity.round()));
         println!(
-            "\n  planned {:?}, {:?}, {:?}",
+            "\n  planned {:?}, {:?}, {:?}, omitted {:?}",
             planned.collect::<Vec<_>>(),
             adjustments.open_reserves,
-            adjustments.spread_limits
+            adjustments.spread_limits,
+            adjustments.omitted_nodes
         );
     }
 
@@ -208,16 +269,21 @@ fn run_seed(seed: u64, is_verbose: bool) -> BTreeMap<Invariant, String> {
     violations
 }
 
-#[test]
-fn viewers_get_spare_capacity_and_rules_hold_in_any_combination() {
+fn select_seeds(default_count: u64) -> Vec<u64> {
     let env_number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
     let first = env_number("STEERDNS_FIRST_SEED", 0);
-    let count = env_number("STEERDNS_SEEDS", quick_or_full(12, 60));
+    (first..first + env_number("STEERDNS_SEEDS", default_count)).collect()
+}
+
+#[test]
+fn viewers_get_spare_capacity_and_rules_hold_in_any_combination() {
+    let seeds = select_seeds(quick_or_full(12, 60));
+    let is_verbose = seeds.len() == 1;
 
     let mut failures = Vec::new();
-    let past_failures = if count > 1 { &PAST_FAILURES[..] } else { &[] };
-    for seed in (first..first + count).chain(past_failures.iter().copied()) {
-        let violations = run_seed(seed, count == 1).into_iter();
+    let past_failures = if is_verbose { &[] } else { &PAST_FAILURES[..] };
+    for &seed in seeds.iter().chain(past_failures) {
+        let violations = run_seed(seed, is_verbose).into_iter();
         failures.extend(violations.map(|(invariant, text)| format!("seed {seed}: {invariant:?}: {text}")));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -9,7 +9,7 @@ use steerdns_core::authority::answer::respond::respond;
 use steerdns_core::authority::answer::worker::{ReplyAction, Transport, Worker};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::PublisherEvent;
-use steerdns_core::authority::rerank::{RerankMeasurements, Reranker};
+use steerdns_core::authority::rerank::{RerankMeasurements, Reranker, collect_learned_demand};
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::health::quality::ReportedLoad;
@@ -17,14 +17,17 @@ use steerdns_core::steering::slots::SLOTS;
 use steerdns_core::topology::cluster::{ClusterId, IpFamily};
 
 use super::layout::{Layout, SINGAPORE, SITES};
+use super::reports::{LoadMeter, LoadSource, Reporting};
 use crate::support::dns_client::{TestQuery, test_now};
 use crate::support::seeded_rng::SeededRng;
 use crate::support::sim_server::SimServer;
 
-/// The mean time between two connections of a viewer.
-const CONNECTION_SECS: f64 = 10.0;
 /// How long resolvers keep an answer.
 const CACHE_SECS: u64 = 3;
+/// Probes run only after a change, and this often so that their results do not expire.
+const RENEWAL_SECS: u64 = 540;
+/// All viewers of a node stall at this load above 100%, and a part of them below it.
+const STALLING_EXCESS: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Service {
@@ -40,6 +43,11 @@ pub(super) struct Node {
     /// By service and address family.
     pub(super) works: [[bool; 2]; 2],
     pub(super) is_drained: bool,
+    /// Whether it serves no client, even if it passes its checks.
+    pub(super) is_broken: bool,
+    /// The load that does not come from viewers.
+    pub(super) other_load: f64,
+    pub(super) meter: LoadMeter,
     host: u8,
 }
 
@@ -70,6 +78,13 @@ pub(super) struct Platform {
     /// By site, whether any node has failed or been drained.
     pub(super) is_disturbed: [bool; SITES.len()],
     pub(super) have_rules_always_fit: bool,
+    /// By site, whether all probes fail although the nodes work.
+    pub(super) are_probes_blocked: [bool; SITES.len()],
+    /// The time that the average viewer has been without a node, or has had too little of an overloaded one.
+    pub(super) lost_secs: f64,
+    pub(super) is_verbose: bool,
+    /// The latest report for each probe target.
+    reports: Vec<Option<ReportedLoad>>,
     reranker: Reranker,
     worker: Worker,
     /// The index of each probe target's node, and whether its last probe succeeded.
@@ -78,7 +93,7 @@ pub(super) struct Platform {
 
 impl Node {
     pub(super) fn serves(&self, audience: &Audience) -> bool {
-        self.works[audience.service as usize][audience.family as usize]
+        !self.is_broken && self.works[audience.service as usize][audience.family as usize]
     }
 }
 
@@ -89,7 +104,6 @@ impl Service {
 }
 
 impl Platform {
-    /// Each site starts with viewers for 30 to 70% of its capacity.
     pub(super) fn start(layout: Layout, rng: &mut SeededRng) -> Platform {
         let mut sim = SimServer::start(&layout.to_files()).unwrap_or_else(|error| panic!("{error}"));
         sim.bring_all_up();
@@ -105,11 +119,15 @@ impl Platform {
                     capacity: site.capacity * if is_weak { 0.7 } else { 1.0 },
                     works: [[true; 2]; 2],
                     is_drained: false,
+                    is_broken: false,
+                    other_load: 0.0,
+                    meter: LoadMeter::new(),
                     host: (10 * (index + 1) + number) as u8,
                 });
             }
 
-            let viewers = site.capacity * (site.nodes * (30 + rng.next_below(41))) as f64 / 100.0;
+            let percent = 30 + rng.next_below(layout.max_load_percent - 29);
+            let viewers = site.capacity * (site.nodes * percent) as f64 / 100.0;
             for family in layout.families() {
                 let share = if layout.has_ipv6 { [0.7, 0.3][*family as usize] } else { 1.0 };
                 audiences.push(Audience::new(
@@ -132,6 +150,7 @@ impl Platform {
             .map(|target| (node_index(&target.spec.key.node), true))
             .collect();
         let mut platform = Platform {
+            reports: vec![None; sim.snapshot.plan.targets.len()],
             layout,
             sim,
             nodes,
@@ -139,6 +158,9 @@ impl Platform {
             has_failed: Default::default(),
             is_disturbed: Default::default(),
             have_rules_always_fit: true,
+            are_probes_blocked: Default::default(),
+            lost_secs: 0.0,
+            is_verbose: false,
             reranker: Reranker::default(),
             worker: Worker::default(),
             targets,
@@ -158,9 +180,37 @@ impl Platform {
             if self.sim.uptime().as_secs().is_multiple_of(CACHE_SECS) {
                 self.resolve();
             }
+            if self.sim.uptime().as_secs().is_multiple_of(RENEWAL_SECS) {
+                self.renew_probe_results();
+            }
             self.move_viewers();
+            self.count_losses();
             self.balance();
             self.sim.changes.clear();
+
+            if self.is_verbose && self.sim.uptime().as_secs().is_multiple_of(6) {
+                println!("{}, {:.1} s lost", self.describe_loads(), self.lost_secs);
+                self.print_details();
+            }
+        }
+    }
+
+    pub(super) fn restart_nameserver(&mut self) {
+        let learned = collect_learned_demand(&self.sim.snapshot.plan, &self.sim.snapshot.rank_adjustments);
+        self.reranker = Reranker::from_learned_demand(learned.into_iter().collect());
+        self.reports.fill(None);
+
+        let mut restarted = self.sim.restart_after(Duration::ZERO);
+        restarted.restore_overrides_from(&self.sim);
+        self.sim = restarted;
+        self.renew_probe_results();
+        self.rerank(Vec::new());
+    }
+
+    fn renew_probe_results(&mut self) {
+        let plan = Arc::clone(&self.sim.snapshot.plan);
+        for (target, (_, is_up)) in plan.targets.iter().zip(&self.targets) {
+            if *is_up { self.sim.bring_up(target) } else { self.sim.bring_down(target) }
         }
     }
 
@@ -169,7 +219,9 @@ impl Platform {
         let plan = Arc::clone(&self.sim.snapshot.plan);
         for (target, (node, was_up)) in plan.targets.iter().zip(&mut self.targets) {
             let service = usize::from(*target.spec.key.check == *"ingest");
-            let is_up = self.nodes[*node].works[service][usize::from(target.spec.key.address.is_ipv6())];
+            let node = &self.nodes[*node];
+            let is_up = node.works[service][usize::from(target.spec.key.address.is_ipv6())]
+                && !self.are_probes_blocked[node.site];
             if std::mem::replace(was_up, is_up) != is_up {
                 if is_up { self.sim.bring_up(target) } else { self.sim.bring_down(target) }
             }
@@ -190,6 +242,26 @@ impl Platform {
 
     pub(super) fn viewers_on(&self, node: usize) -> f64 {
         self.audiences.iter().map(|audience| audience.viewers * audience.connected[node]).sum()
+    }
+
+    pub(super) fn node_load(&self, node: usize) -> f64 {
+        self.viewers_on(node) / self.nodes[node].capacity + self.nodes[node].other_load
+    }
+
+    /// If the viewers fit nowhere, load balancing overloads all clusters alike on purpose, so only the excess counts.
+    fn count_losses(&mut self) {
+        let is_any_overloaded = (0..self.nodes.len()).any(|node| self.node_load(node) > 1.0);
+        let is_unavoidable = is_any_overloaded && !self.fits_within(1.0, |_, _| true);
+
+        let mut served = 0.0;
+        for node in 0..self.nodes.len() {
+            let load = self.node_load(node).max(1.0);
+            let playing = if is_unavoidable { 1.0 / load } else { 1.0 - (load - 1.0) / STALLING_EXCESS };
+            served += self.viewers_on(node) * playing.max(0.0);
+        }
+
+        let viewers: f64 = self.audiences.iter().map(|audience| audience.viewers).sum();
+        self.lost_secs += 1.0 - served / viewers;
     }
 
     pub(super) fn resolve(&mut self) {
@@ -233,8 +305,11 @@ impl Platform {
         for audience in &mut self.audiences {
             let mut staying = 0.0;
             for index in 0..self.nodes.len() {
-                audience.connected[index] *=
-                    if self.nodes[index].serves(audience) { 1.0 - 1.0 / CONNECTION_SECS } else { 0.0 };
+                audience.connected[index] *= if self.nodes[index].serves(audience) {
+                    1.0 - 1.0 / self.layout.connection_secs
+                } else {
+                    0.0
+                };
                 staying += audience.connected[index];
             }
             for index in 0..self.nodes.len() {
@@ -246,21 +321,35 @@ impl Platform {
     }
 
     fn balance(&mut self) {
-        let plan = Arc::clone(&self.sim.snapshot.plan);
-        let mut loads = Vec::new();
-        for (target, &(node, is_up)) in plan.targets.iter().zip(&self.targets) {
+        let Reporting { source, pause_secs } = self.layout.reporting;
+        let mut measured = Vec::new();
+        for node in 0..self.nodes.len() {
+            let load = self.node_load(node);
+            measured.push(self.nodes[node].meter.measure(load, source));
+        }
+
+        let targets = self.sim.snapshot.plan.targets.iter().zip(&self.targets);
+        for ((target, &(node, is_up)), report) in targets.zip(&mut self.reports) {
             let key = &target.spec.key;
-            if is_up && *key.check == *"play" {
-                loads.push(ReportedLoad {
+            let is_pushed = source == LoadSource::Push;
+            let is_reporting = if is_pushed { self.nodes[node].works[0][0] } else { is_up };
+            if !is_reporting || *key.check != *"play" || key.cluster.ends_with("ingest") {
+                *report = None;
+            } else if (self.sim.uptime().as_secs() + node as u64).is_multiple_of(1 + pause_secs) {
+                *report = Some(ReportedLoad {
                     cluster: Arc::clone(&key.cluster),
                     node: Arc::clone(&key.node),
-                    check: Some(Arc::clone(&key.check)),
-                    used: self.viewers_on(node) / self.nodes[node].capacity,
+                    check: if is_pushed { None } else { Some(Arc::clone(&key.check)) },
+                    used: measured[node],
                     reported_at: self.sim.now,
                 });
             }
         }
+        self.rerank(self.reports.iter().flatten().cloned().collect());
+    }
 
+    fn rerank(&mut self, loads: Vec<ReportedLoad>) {
+        let plan = Arc::clone(&self.sim.snapshot.plan);
         let measurements = RerankMeasurements { loads, ..RerankMeasurements::default() };
         let adjustments = self.reranker.rerank_lists(&self.sim.snapshot, &measurements, self.sim.now);
         self.sim.handle_event(PublisherEvent::Reranked(plan, Arc::new(adjustments)));
@@ -289,7 +378,7 @@ impl Audience {
         assert_eq!(networks.len(), usize::from(SLOTS));
 
         let to_queries = |subnet: &String| {
-            [&*name, "backup.x.test."]
+            [&*name, if service == Service::Play { "backup.x.test." } else { "ingest-backup.x.test." }]
                 .map(|name| TestQuery::new(name, family.rtype()).with_subnet(subnet).to_bytes())
         };
         Audience {
