@@ -139,6 +139,31 @@ fn large_dead_site_loses_its_clients_only_if_the_stream_has_stopped_elsewhere() 
 }
 
 #[test]
+fn last_cluster_to_fail_gets_no_clients_only_if_it_is_failing_with_the_others() {
+    for (pause_secs, last_failures, expected) in
+        [(0, 1, &SINGAPORE[..]), (0, 0, &["192.0.2.31"]), (10, 1, &["192.0.2.31"])]
+    {
+        let mut files = config_files(&format!(
+            "{CLUSTERS}[cluster.gru]\nplace = 'gru'\ncheck = 'edge'\nnode.gru-1 = ['192.0.2.31']"
+        ));
+        files.insert(
+            "zones/live.example.com.toml",
+            "expose = 'clusters'\nservice.play = { backup = 'backup', ipv6 = 'off', rule = [{ only = ['sin', 'fra', 'gru'] }] }",
+        );
+        let mut sim = SimServer::start(&files).unwrap();
+        sim.bring_all_up();
+
+        fail(&mut sim, "sin", "connect", 3);
+        fail(&mut sim, "fra", "connect", 3);
+        sim.advance(Duration::from_secs(pause_secs));
+        for target in sim.select_targets("gru", None).iter().take(last_failures) {
+            sim.record_failure(target);
+        }
+        assert_eq!(answer(&sim), expected, "{pause_secs} {last_failures}");
+    }
+}
+
+#[test]
 fn single_results_change_nothing() {
     for (usual, rare, expected) in
         [("playlist", "connect", &SINGAPORE[..]), ("connect", "playlist", &FRANKFURT)]

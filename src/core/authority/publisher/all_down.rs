@@ -206,15 +206,53 @@ impl Publisher {
         })
     }
 
-    /// Returns, for each group, whether it has recovered but still answers as if all down. Empty if no group
-    /// does.
-    pub(super) fn recovering_groups(&self) -> Vec<bool> {
-        match self.recovery_deadlines.is_empty() {
-            true => Vec::new(),
-            false => (0..self.plan.groups.len())
-                .map(|group| self.recovery_deadlines.contains_key(&group))
-                .collect(),
+    /// Returns, for each group, whether it answers as if all down, because it has just recovered or is failing as a
+    /// whole. Empty if no group does.
+    pub(super) fn recovering_groups(&self, now: Instant) -> Vec<bool> {
+        let is_waiting =
+            |group| self.recovery_deadlines.contains_key(&group) || self.is_failing_as_a_whole(group, now);
+        let groups: Vec<bool> = (0..self.plan.groups.len()).map(is_waiting).collect();
+        if groups.contains(&true) { groups } else { Vec::new() }
+    }
+
+    /// Returns whether several of a group's clusters have just gone down, and all nodes of the others are suspect. Nodes
+    /// that fail together are detected one by one, and the last would get all clients for a TTL.
+    fn is_failing_as_a_whole(&self, index: usize, now: Instant) -> bool {
+        let plan = &*self.plan;
+        let group = &plan.groups[index];
+        let is_down = |id: &&ClusterId| !is_alive(&self.pools[**id], group.kind);
+        if self.all_down[index]
+            || group.cname_group.is_some()
+            || group.candidates.iter().filter(is_down).count() < 2
+        {
+            return false;
         }
+
+        let kind = &plan.pool_kinds[usize::from(group.kind)];
+        let check_of = |id: &ClusterId| kind.effective_check(plan.inventory.cluster(*id));
+        let is_suspect = |id: &ClusterId| {
+            let Some(check) = check_of(id) else { return false };
+            let members = self.health.pool_verdicts(&plan.checks, *id, check, kind.family).into_iter();
+            let mut verdicts = members
+                .map(|member| member.without_hold_down)
+                .filter(|verdict| *verdict != Verdict::Down)
+                .peekable();
+            !self.pools[*id].pool(group.kind).is_forced_up
+                && verdicts.peek().is_some()
+                && verdicts.all(|verdict| matches!(verdict, Verdict::Suspect { .. }))
+        };
+        let has_just_failed = |id: &&ClusterId| {
+            let checks = check_of(id).map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
+            self.pools[**id].targets.iter().any(|state| {
+                let check = &state.target.spec.check;
+                checks.contains(&state.target.check)
+                    && state.effective_verdict == Verdict::Down
+                    && now < state.health.status.since + check.interval + check.timeout
+            })
+        };
+
+        group.candidates.iter().all(|id| is_down(&id) || is_suspect(id))
+            && group.candidates.iter().filter(is_down).filter(has_just_failed).count() >= 2
     }
 }
 

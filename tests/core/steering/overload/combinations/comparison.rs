@@ -10,7 +10,7 @@ const SECS_PER_INCIDENT: u32 = 120;
 /// Viewers fare noticeably worse if they lose this many times the seconds, plus [`TOLERATED_SECS`].
 const TOLERATED_FACTOR: f64 = 1.1;
 const TOLERATED_SECS: f64 = 3.0;
-/// The share of the seeds that may fail. No rule is right for every combination of false reports.
+/// The share of the seeds that may fail, rounded up unless there is only one. No rule is right for every combination of false reports.
 const TOLERATED_FAILURES: f64 = 0.01;
 
 impl Incident {
@@ -81,7 +81,7 @@ fn viewers_fare_no_worse_than_without_load_balancing() {
     let count = seeds.len() as f64;
     println!("a viewer loses {:.1} s instead of {:.1} s", total_with / count, total_without / count);
     println!("{} of {count} seeds are worse:\n{}", failures.len(), failures.join("\n"));
-    assert!(failures.len() as f64 <= TOLERATED_FAILURES * count);
+    assert!(failures.len() as f64 <= (TOLERATED_FAILURES * (count - 1.0)).ceil());
 }
 
 #[test]

@@ -58,7 +58,12 @@ fn restart_keeps_the_viewers_of_a_closed_site_divided() {
         platform.run_for(closed_secs);
 
         for _ in 0..2 {
+            let before = platform.shares(SINGAPORE);
             platform.restart_nameserver();
+            let after = platform.shares(SINGAPORE);
+            let is_kept = before.iter().zip(after).all(|(before, after)| (before - after).abs() < 0.2);
+            assert!(is_kept, "{incident:?} for {closed_secs} s: {before:?} became {after:?}");
+
             let peak = platform.run_for_peak(60);
             assert!(peak < 0.95, "{incident:?} for {closed_secs} s: {peak}");
         }
