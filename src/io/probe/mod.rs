@@ -66,7 +66,7 @@ mod webrtc;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use check_state::SharedCheckState;
 use deadline::ProbeDeadline;
@@ -212,6 +212,11 @@ async fn run_until_result(
         Err(ProbeError::NoRoute(message)) => ProbeResult::NoRoute(message),
         Err(ProbeError::Undecided) => ProbeResult::Interrupted,
     };
+    if let ProbeResult::Failed(cause) = &probe_result
+        && spec.check.kind.plays_stream()
+    {
+        check_state.lock_stream_monitor().record_failure(probe.observed_target(), cause, Instant::now());
+    }
     ProbeOutput { result: probe_result, details, pending_load, address_count }
 }
 

@@ -184,7 +184,7 @@ impl CheckKind {
         self.properties().publishes_stream
     }
 
-    pub(crate) fn plays_stream(&self) -> bool {
+    pub fn plays_stream(&self) -> bool {
         self.properties().plays_stream
     }
 

@@ -3,7 +3,8 @@
 //! Many servers start a viewer with the frames since the last keyframe, and keep doing so after their source has stopped.
 //! A new [first frame](super::media_wait::FirstFrame) shows progress. An equal one proves nothing, because keyframes can be
 //! far apart and a still picture repeats them. So if it stays the same for too long, one connection *reads past the
-//! cache*, until live frames arrive or the server goes silent.
+//! cache*, until live frames arrive or the server goes silent. It does so at once if another target has just lost the stream,
+//! or the targets with a cache would seem to be the only healthy ones when the stream stops everywhere.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,8 @@ pub(super) struct FrameCacheTracker {
     /// From when a repeated frame starts a read past the cache. `None` means at once.
     next_read: Option<Instant>,
     is_reading: bool,
+    /// When a target of the check last lost the stream, as far as this one has been told.
+    known_loss: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +84,12 @@ impl FrameCacheTracker {
 
     pub(super) fn is_stalled(&self) -> bool {
         matches!(self.progress, FrameProgress::Stalled { .. })
+    }
+
+    pub(super) fn note_loss(&mut self, lost_at: Option<Instant>) {
+        if std::mem::replace(&mut self.known_loss, lost_at) != lost_at {
+            self.next_read = None;
+        }
     }
 
     pub(super) fn require_progress(&mut self) {

@@ -99,6 +99,7 @@ impl StreamMonitor {
             PriorStatus::Down | PriorStatus::New => waits.down_since.or(Some(now)),
         };
 
+        waits.cache.note_loss(self.last_loss);
         self.share_keyframe_interval(waits, now);
         let timeout = target.spec.check.timeout;
         let grace = self.grace_period(waits, timeout, now);

@@ -26,7 +26,7 @@ use self::playlist::PlaylistRegularity;
 use super::scheduler::ProbeListEntry;
 use super::target::ProbeSpec;
 use super::target_status::MAX_VERDICT_AGE;
-use super::verdict::Verdict;
+use super::verdict::{FailureCause, Verdict};
 
 /// The default of x264 and ffmpeg is 250 frames, which take this long at 25 frames per second.
 const MAX_KEYFRAME_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,6 +56,8 @@ pub struct StreamMonitor {
     /// The shortest keyframe interval that a target has measured, and until when that applies.
     shortest_keyframe_interval: Option<(Duration, Instant)>,
     regularity: PlaylistRegularity,
+    /// When a target that was up last failed for lack of the stream.
+    last_loss: Option<Instant>,
 }
 
 /// Whether the stream is alive on some set of targets.
@@ -74,6 +76,13 @@ impl StreamMonitor {
         let is_stream_missing = status.cause.as_ref().is_some_and(|cause| cause.may_be_missing_stream());
         if status.verdict == Verdict::Down && is_stream_missing && entry.spec.check.kind.checks_stream() {
             self.record_stall(&entry.spec, now);
+        }
+    }
+
+    /// Call this for each failed probe.
+    pub fn record_failure(&mut self, target: ObservedTarget<'_>, cause: &FailureCause, now: Instant) {
+        if target.status == PriorStatus::Up && cause.may_be_missing_stream() {
+            self.last_loss = Some(now);
         }
     }
 

@@ -118,6 +118,10 @@ impl Scenario {
             edges.push(Edge { delay_ms, cache_ms, cache_phase_ms, ..Edge::default() });
         }
 
+        if !is_hls && rng.next_bool(40) {
+            edges[rng.next_below(NEW_EDGE)].is_watched = true;
+        }
+
         let healthy_ms = if is_hls && rng.next_bool(15) { REGULAR_MS + 20_000 } else { 20_000 };
         let stalled_at = choose_time(&mut rng, START_MS + healthy_ms, 60_000);
         let added_ms =
@@ -258,7 +262,7 @@ fn is_in_sites(answer: &[usize], sites: Range<usize>) -> bool {
 /// Returns the time in docs/streaming.md, "Checking an edge".
 fn added_detection_ms(stream: &Stream, edge: &Edge, is_hls: bool, stalled_at: u64) -> u64 {
     if !is_hls {
-        return if stream.settings.has_frame_cache { 17_000 } else { 8000 };
+        return if stream.has_frame_cache(edge) { 17_000 } else { 8000 };
     }
 
     let (playlist, _) = stream.playlist(&Edge { cache_ms: 0, ..edge.clone() }, stalled_at + edge.delay_ms);

@@ -55,6 +55,7 @@ pub(super) struct Nameserver {
 
 #[derive(Default)]
 struct TargetState {
+    spec: Option<Arc<ProbeSpec>>,
     status: PriorStatus,
     progress: PlaylistProgress,
     cursor: SegmentCursor,
@@ -145,6 +146,11 @@ impl Nameserver {
 
         let mut actions = Vec::new();
         for (probe, result) in std::mem::take(&mut self.results) {
+            if let ProbeResult::Failed(cause) = &result
+                && let Some(TargetState { spec: Some(spec), status, .. }) = self.targets.get(&probe.target)
+            {
+                self.monitor.record_failure(ObservedTarget { spec, status: *status }, cause, now);
+            }
             self.scheduler.complete_probe(probe, result, now, &mut actions);
         }
         self.scheduler.tick(now, &mut actions);
@@ -186,13 +192,14 @@ impl Nameserver {
     ) {
         let edge = &edges[edge_index(spec.key.address)];
         let state = self.targets.entry(probe.target).or_default();
+        state.spec = Some(Arc::clone(&spec));
         state.status = self.scheduler.prior_status(probe);
         let target = ObservedTarget { spec: &spec, status: state.status };
 
         if edge.reboot.contains(&now_ms) {
             state.cursor.record_failed_probe();
             self.results.push((probe, ProbeResult::Failed(FailureCause::refused("connect"))));
-        } else if edge.stall.contains(&now_ms) && (edge.freezes || stream.settings.holds_responses) {
+        } else if edge.stall.contains(&now_ms) && (edge.freezes || stream.holds_responses(edge)) {
             state.cursor.record_failed_probe();
             let has_control_response = !edge.freezes && self.rules == StreamRules::Production;
             let timeout = FailureCause::new("request", "no response");

@@ -73,6 +73,8 @@ pub(super) struct Edge {
     pub(super) reboot: Range<u64>,
     /// Whether the edge only accepts connections during its stall.
     pub(super) freezes: bool,
+    /// Whether a viewer of the stream makes the edge keep a frame cache, as on SRS.
+    pub(super) is_watched: bool,
 }
 
 impl Edge {
@@ -159,10 +161,18 @@ impl Stream {
         (playlist, Duration::from_secs(age_secs))
     }
 
+    pub(super) fn has_frame_cache(&self, edge: &Edge) -> bool {
+        self.settings.has_frame_cache || edge.is_watched
+    }
+
+    pub(super) fn holds_responses(&self, edge: &Edge) -> bool {
+        self.settings.holds_responses && !edge.is_watched
+    }
+
     pub(super) fn start_playback(&self, edge: &Edge, now_ms: u64) -> PlaybackStart {
         let newest_ms = edge.source_ms(now_ms);
         let next = self.keyframes.partition_point(|keyframe| *keyframe <= newest_ms);
-        let (media, source_ms, arrives_at) = if self.settings.has_frame_cache {
+        let (media, source_ms, arrives_at) = if self.has_frame_cache(edge) {
             (FirstMedia::Video, self.keyframes[next - 1], now_ms + 20)
         } else if self.settings.has_audio {
             (FirstMedia::Audio, newest_ms + 20, now_ms + 20)
@@ -171,7 +181,7 @@ impl Stream {
         };
 
         let is_stalled = edge.stall.contains(&now_ms) || edge.stall.contains(&arrives_at);
-        if is_stalled && !self.settings.has_frame_cache {
+        if is_stalled && !self.has_frame_cache(edge) {
             return self.start_playback(edge, edge.stall.end);
         }
 
