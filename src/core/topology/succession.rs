@@ -3,7 +3,7 @@
 //! An edit *renames* one if its addresses pass to a single other name, and none passes from or to anything else. It may
 //! also gain unused addresses and lose some. The definition is symmetric, so the revert of a rename is a rename too.
 //! Clusters that share machines can be renamed together if their addresses or node names tell them apart.
-//! A role that keeps its site is the same cluster, whether it is named `fra` or `fra-edge`.
+//! A role follows its site, whether it is named `fra` or `fra-edge`.
 //! After any other edit, state stays with the name.
 
 use std::cell::LazyCell;
@@ -48,11 +48,18 @@ impl<'i> Renames<&'i str> {
         renames
     }
 
-    /// Pairs by role if a site gains its second role or loses it, because its roles usually share machines.
+    /// Pairs by role if a site is renamed, or gains or loses its second role, because its roles usually share machines.
     fn pair_roles(&mut self, old: &'i Inventory, new: &'i Inventory) {
+        if old.clusters.iter().all(|cluster| cluster.role.is_none()) {
+            return;
+        }
+
+        let [old_sites, new_sites] = [old, new].map(Inventory::merge_parts);
+        let sites = Renames::of_clusters(&old_sites, &new_sites);
         for before in old.clusters.iter().filter(|cluster| cluster.role.is_some()) {
+            let site = sites.successor(before.site_key());
             let is_same_role =
-                |after: &&Cluster| after.site_key() == before.site_key() && after.role == before.role;
+                |after: &&Cluster| Some(&**after.site_key()) == site && after.role == before.role;
             let Some(after) = new.clusters.iter().find(is_same_role) else { continue };
             if before.key == after.key {
                 continue;

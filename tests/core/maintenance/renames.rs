@@ -290,6 +290,36 @@ fn indistinguishable_clusters_stay_drained_only_if_both_were() {
 }
 
 #[test]
+fn roles_of_a_renamed_site_keep_their_own_overrides() {
+    let with_roles = |site: &str, network: &str| {
+        let mut files = files("auto", str::to_owned);
+        let clusters = CLUSTERS
+            .replace("failback = \"FAILBACK\"", "roles = ['edge', 'ingest']")
+            .replace("\"Singapore\"", "'Singapore'\nroles = ['edge', 'ingest']")
+            .replace("cluster.fra", &format!("cluster.{site}"))
+            .replace("192.0.2.1", network);
+        files.insert("zones/clusters.toml", &clusters);
+        files.insert(
+            "zones/x.test.toml",
+            &format!("{SERVICES}service.play.role = 'edge'\nservice.ingest.role = 'ingest'"),
+        );
+        files
+    };
+
+    for (network, expected) in [("192.0.2.1", &["frankfurt-edge"][..]), ("198.51.100.1", &[])] {
+        let mut server = start(&with_roles("fra", "192.0.2.1"), 1).remove(0);
+        server.apply_override("drain", "fra-edge", None).unwrap();
+        server.reload(&with_roles("frankfurt", network)).unwrap();
+        server.bring_all_up();
+        server.advance(Duration::from_secs(60));
+
+        let clusters = server.snapshot.plan.inventory.clusters.iter().zip(&server.snapshot.pools);
+        let drained = clusters.filter(|(_, pools)| pools.overrides.iter().any(Option::is_some));
+        assert_eq!(Vec::from_iter(drained.map(|(cluster, _)| &*cluster.key)), expected);
+    }
+}
+
+#[test]
 fn late_drain_finds_a_node_with_an_added_address_in_a_renamed_cluster() {
     let mut issuer = start(&files("auto", str::to_owned), 1);
     apply(&mut issuer, Override("drain", "fra/one"));
