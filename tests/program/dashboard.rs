@@ -16,7 +16,8 @@ use steerdns_core::authority::impact::coverage_map::{ClusterCoverage, CoverageMa
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::explain::{AnswerExplanation, ExplainedCluster, ExplainedNode};
 use steerdns_core::observability::status::{NodeStatus, ServerStatus};
-use steerdns_core::topology::cluster::OverrideKind;
+use steerdns_core::topology::cluster::{Node, OverrideKind};
+use steerdns_core::topology::machines::MachineId;
 use steerdns_io::admin::dashboard::{CSP, DashboardData, DashboardParams, render_dashboard};
 
 /// Maximum size of the dashboard, including everything that it loads.
@@ -240,10 +241,22 @@ fn parse_status(json: Value) -> ServerStatus {
                 .map(|target| if kind.is_some() { target.health.verdict } else { target.counts_as })
                 .collect();
             let state = DisplayState::from_address_states(&states, kind, targets[0].drain);
-            cluster.nodes.push(NodeStatus { node: targets[0].node.clone(), state });
+            cluster.nodes.push(NodeStatus { node: targets[0].node.clone(), state, ..NodeStatus::default() });
         }
         cluster.state =
             DisplayState::from_node_states(&Vec::from_iter(cluster.nodes.iter().map(|node| node.state)));
+    }
+
+    for cluster in &mut status.clusters {
+        if cluster.site.is_empty() {
+            cluster.site = cluster.cluster.clone();
+        }
+        for node in &mut cluster.nodes {
+            node.machine = MachineId::from_configured(&Node::new(
+                &format!("{}/{}", cluster.site, node.node),
+                Vec::new(),
+            ));
+        }
     }
     status
 }

@@ -542,7 +542,7 @@ fn slow_receiver_gets_an_alert_from_only_one_nameserver() {
 fn fleet_evicts_the_clients_of_a_drained_node_once() {
     let hook = MockWebhook::start(&[]);
     let config = format!(
-        "[evict.edges]\nkind = \"webhook\"\nurl = \"http://{}/\"\ncauses = [\"drain\"]\n",
+        "[evict.edges]\nkind = \"webhook\"\nurl = \"http://{}/\"\ncauses = [\"drain\"]\ndelay = \"1s\"\n",
         hook.address
     );
     let fleet = TestFleet::start(2, &config);

@@ -1,11 +1,12 @@
 //! `steerdns drain` and `down`: set overrides that remove nodes from rotation, and optionally wait until the
 //! nodes can be stopped.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::drain_wait::{AwaitedOverride, BrowserCaches, wait_until_safe_to_stop};
+use super::drain_wait::{AwaitedOverride, SkippedWaits, wait_until_safe_to_stop};
 use super::overrides::SetOverrideArgs;
 use super::polling::parse_timeout;
 use crate::cli::support::control_client::{ControlClient, parse_reply};
@@ -13,7 +14,7 @@ use crate::cli::support::status_text::format_override;
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::parse_duration;
 use steerdns_core::health::overrides::NodeSelector;
-use steerdns_core::observability::status::{OverrideStatus, ServerStatus, TargetStatus};
+use steerdns_core::observability::status::{ClusterStatus, OverrideStatus, ServerStatus, TargetStatus};
 use steerdns_io::admin::responses::ChangeOutcome;
 
 /// By how many seconds an override's reported duration may differ from the requested one, because of rounding
@@ -25,17 +26,16 @@ const LENGTH_TOLERANCE_SECS: u64 = 2;
 pub(crate) struct DrainArgs {
     #[command(flatten)]
     set: SetOverrideArgs,
-    /// Wait until it is safe to stop the nodes: caches have expired, and no clients are connected if a health
-    /// check counts them
+    /// Wait until it is safe to stop the nodes: caches have expired, and their clients have left if a check
+    /// reads a client count or their traffic
     #[arg(long, conflicts_with = "here")]
     wait: bool,
     /// With --wait, fail after this time, such as 90s or 10m; the override stays in effect [default: no
     /// limit]
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = parse_timeout)]
     timeout: Option<Duration>,
-    /// With --wait, do not wait the extra minute for which browsers cache DNS answers
-    #[arg(long, requires = "wait")]
-    ignore_browsers: bool,
+    #[command(flatten)]
+    skipped: SkippedWaits,
 }
 
 impl DrainArgs {
@@ -45,16 +45,15 @@ impl DrainArgs {
             return self.set.run(verdict);
         }
         let change = &self.set.change;
-        let is_in_fleet = match change.server().get_typed::<ServerStatus>("/status") {
-            Ok(status) => !status.fleet.is_null(),
+        let server_status = match change.server().get_typed::<ServerStatus>("/status") {
+            Ok(status) => status,
             Err(message) => return report_failure(message),
         };
-        let browsers = if self.ignore_browsers { BrowserCaches::Ignore } else { BrowserCaches::Await };
         let mut awaited = Vec::new();
         let status =
-            self.set.for_each_target(|target| match self.ensure_override(target, verdict, is_in_fleet) {
+            self.set.for_each_target(|target| match self.ensure_override(target, verdict, &server_status) {
                 Ok(entry) => {
-                    awaited.push(AwaitedOverride::from_status(&entry, browsers));
+                    awaited.push(AwaitedOverride::from_status(&entry));
                     ExitCode::SUCCESS
                 }
                 Err(message) => report_failure(message),
@@ -62,7 +61,7 @@ impl DrainArgs {
         if status != ExitCode::SUCCESS {
             return status;
         }
-        match wait_until_safe_to_stop(change, awaited, self.timeout) {
+        match wait_until_safe_to_stop(change, awaited, self.skipped, self.timeout) {
             Ok(()) => ExitCode::SUCCESS,
             Err(message) => report_failure(message),
         }
@@ -74,11 +73,12 @@ impl DrainArgs {
         &self,
         target: &str,
         verdict: &str,
-        is_in_fleet: bool,
+        status: &ServerStatus,
     ) -> Result<OverrideStatus, String> {
+        let is_in_fleet = !status.fleet.is_null();
         let change = &self.set.change;
         let server = self.set.change.server();
-        let resolved = resolve_target(server, target)?;
+        let resolved = resolve_target(server, &status.clusters, target)?;
         let existing = fetch_overrides(server, &resolved, verdict)?
             .into_iter()
             .find(|entry| entry.fleet == is_in_fleet && self.is_satisfied_by(entry));
@@ -134,17 +134,25 @@ fn fetch_overrides(
     Ok(overrides)
 }
 
-/// Returns `target` as the server spells it in its overrides. A bare node name or an address becomes
-/// `cluster/node`.
-fn resolve_target(server: &ControlClient, target: &str) -> Result<String, String> {
+/// Returns `target` as the server spells it in its overrides. A bare node name or an address becomes `site/node`, or
+/// `*/node` for a machine in several sites.
+fn resolve_target(
+    server: &ControlClient,
+    clusters: &[ClusterStatus],
+    target: &str,
+) -> Result<String, String> {
     let path = format!("/nodes?{}", encode_query([("target", target)]));
     let nodes: Vec<TargetStatus> = server.get_typed(&path)?;
-    let is_single_node = |node: &&TargetStatus| {
-        target.parse::<IpAddr>().is_ok()
-            || (node.node.eq_ignore_ascii_case(target) && !node.cluster.eq_ignore_ascii_case(target))
+    let is_cluster = clusters.iter().any(|cluster| cluster.has_name(&target.to_ascii_lowercase()));
+    let is_machine = |node: &&TargetStatus| {
+        target.parse::<IpAddr>().is_ok() || !is_cluster && node.node.eq_ignore_ascii_case(target)
     };
-    match nodes.first().filter(is_single_node) {
-        Some(node) => Ok(format!("{}/{}", node.cluster, node.node)),
-        None => NodeSelector::parse(target).map(|selector| selector.to_string()),
-    }
+    let Some(machine) = nodes.first().filter(is_machine) else {
+        return NodeSelector::parse(target).map(|selector| selector.to_string());
+    };
+
+    let has_machine = |cluster: &&ClusterStatus| nodes.iter().any(|node| node.cluster == cluster.cluster);
+    let sites: BTreeSet<&str> = clusters.iter().filter(has_machine).map(|cluster| &*cluster.site).collect();
+    let site = sites.first().filter(|_| sites.len() == 1).unwrap_or(&"*");
+    Ok(format!("{site}/{}", machine.node))
 }

@@ -8,11 +8,18 @@ use crate::cli::support::table::format_age;
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
 
-/// Whether to wait for the DNS caches of browsers.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BrowserCaches {
-    Await,
-    Ignore,
+const CLIENTS_HINT: &str =
+    "an eviction hook can disconnect the remaining clients; --ignore-clients ends the wait without them";
+
+/// What the operator does not want to wait for.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct SkippedWaits {
+    /// With --wait, do not wait the extra minute for which browsers cache DNS answers
+    #[arg(long, requires = "wait")]
+    ignore_browsers: bool,
+    /// With --wait, do not wait for connected clients or eviction hooks; stopping the nodes then cuts the clients off
+    #[arg(long, requires = "wait")]
+    ignore_clients: bool,
 }
 
 /// An override whose nodes the operator wants to stop.
@@ -22,19 +29,17 @@ pub(super) struct AwaitedOverride {
     /// The scheduled start, if any.
     begins: Option<String>,
     is_fleet_wide: bool,
-    browsers: BrowserCaches,
     /// The progress that was last printed, without its countdown.
     printed: Option<DrainProgress>,
 }
 
 impl AwaitedOverride {
-    pub(super) fn from_status(entry: &OverrideStatus, browsers: BrowserCaches) -> AwaitedOverride {
+    pub(super) fn from_status(entry: &OverrideStatus) -> AwaitedOverride {
         AwaitedOverride {
             target: entry.target.clone(),
             verdict: entry.verdict.clone(),
             begins: entry.begins.clone(),
             is_fleet_wide: entry.fleet,
-            browsers,
             printed: None,
         }
     }
@@ -93,14 +98,16 @@ impl AwaitedOverride {
 pub(super) fn wait_until_safe_to_stop(
     change: &ChangeArgs,
     mut awaited: Vec<AwaitedOverride>,
+    skipped: SkippedWaits,
     timeout: Option<Duration>,
 ) -> Result<(), String> {
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let mut hint = (!skipped.ignore_clients).then_some(CLIENTS_HINT);
     let remaining = poll_server(
         change.server(),
         deadline,
         || vec!["/overrides".into()],
-        |overrides| report_progress(change, &mut awaited, &overrides),
+        |overrides| report_progress(change, &mut awaited, skipped, &mut hint, &overrides),
     )?;
 
     match timeout {
@@ -113,27 +120,45 @@ pub(super) fn wait_until_safe_to_stop(
     }
 }
 
-/// Prints any changed progress. Returns one line for each override whose nodes cannot be stopped yet.
+/// Prints any changed progress, and takes `hint` to print it once clients hold up the wait. Returns one line for each
+/// override that is still awaited.
 fn report_progress(
     change: &ChangeArgs,
     awaited: &mut [AwaitedOverride],
+    skipped: SkippedWaits,
+    hint: &mut Option<&str>,
     overrides: &[OverrideStatus],
 ) -> Result<Vec<String>, String> {
     let mut remaining = Vec::new();
     for entry in awaited {
         let mut progress = entry.find_progress(overrides)?.clone();
-        progress.safe_to_stop |= entry.browsers == BrowserCaches::Ignore && progress.safe_except_for_browsers;
-        let mut line = format!("{}: {}", entry.target, progress.describe(format_age));
-        if !progress.safe_to_stop
-            && progress.safe_except_for_browsers
-            && progress.browser_caches_expire_in_s > 0
-        {
-            line += " (--ignore-browsers skips this wait)";
+        if skipped.ignore_browsers {
+            progress.safe_to_stop |= progress.safe_except_for_browsers;
+            progress.complete |= progress.complete_except_for_browsers;
         }
+        if skipped.ignore_clients {
+            progress.pending_evictions.clear();
+        }
+
+        let is_complete = progress.safe_to_stop || progress.complete;
+        let awaits_browsers = !skipped.ignore_browsers && progress.browser_caches_expire_in_s > 0;
+        let is_cut_short = skipped.ignore_clients && progress.have_caches_expired() && !awaits_browsers;
+        let note = match is_complete {
+            false if is_cut_short => " (not waiting for clients)",
+            false if awaits_browsers && progress.complete_except_for_browsers => {
+                " (--ignore-browsers skips this wait)"
+            }
+            _ => "",
+        };
+
+        let line = format!("{}: {}{note}", entry.target, progress.describe(format_age));
         if entry.record_progress(&progress) {
             change.print_message(&line);
         }
-        if !progress.safe_to_stop {
+        if let Some(hint) = hint.take_if(|_| progress.have_caches_expired() && progress.awaits_clients()) {
+            change.print_message(hint);
+        }
+        if !is_complete && !is_cut_short {
             remaining.push(line);
         }
     }

@@ -34,7 +34,7 @@ pub struct RawEvictionHook {
     pub(crate) clusters: Vec<SpannedValue<Arc<str>>>,
     /// The services that the hook is limited to.
     pub(crate) services: Vec<SpannedValue<Name>>,
-    delay: Duration,
+    delay: Option<Duration>,
     max_per_minute: usize,
     delivery: RawDelivery,
 }
@@ -87,7 +87,7 @@ fn parse_hook(value: &ConfigValue<'_>) -> Option<RawEvictionHook> {
     };
     let clusters = clusters.iter().filter_map(|value| value.parse_reference()).collect();
     let services = services.iter().filter_map(parse_service_name).collect();
-    let delay = table.take_duration("delay");
+    let delay = table.take("delay").and_then(|value| value.parse_duration());
     let max_per_minute = table.take_integer("max_per_minute");
     let delivery = parse_delivery(table, kind, &HOOK_BODY)?;
     Some(RawEvictionHook { name, causes, clusters, services, delay, max_per_minute, delivery })

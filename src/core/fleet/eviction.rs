@@ -1,5 +1,7 @@
 //! One step of a server's eviction task: runs the [`EvictionManager`], and exchanges claims with the fleet.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::lifecycle::Lifecycle;
@@ -79,6 +81,11 @@ impl EvictionCoordinator {
 
     pub fn alert_conditions(&self, time: CurrentTime) -> Vec<AlertCondition> {
         self.manager.alert_conditions(time.instant, time.unix_time)
+    }
+
+    /// See [`EvictionManager::pending_addresses`].
+    pub fn pending_addresses(&self) -> BTreeSet<IpAddr> {
+        self.manager.pending_addresses()
     }
 
     fn record_results(

@@ -33,6 +33,16 @@ pub struct PrometheusSeries {
     pub labels: Vec<(String, String)>,
 }
 
+impl LoadSource {
+    /// Returns whether the load falls to almost nothing without clients: it is in the unit of the capacities, or the
+    /// rate of a counter other than CPU time.
+    pub(crate) fn measures_traffic(&self) -> bool {
+        let (LoadMetric::Json(name) | LoadMetric::Prometheus(PrometheusSeries { name, .. })) = &self.metric;
+        let name = name.to_ascii_lowercase();
+        self.max.is_none() || self.is_rate && !name.contains("cpu") && !name.contains("seconds")
+    }
+}
+
 impl PrometheusSeries {
     /// Parses `name` or `name{label="value",…}`. Returns `None` for anything else.
     pub fn parse(text: &str) -> Option<PrometheusSeries> {

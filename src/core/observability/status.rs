@@ -4,6 +4,7 @@
 
 mod cluster;
 mod drain;
+mod drain_clients;
 mod drain_tracker;
 mod inventory;
 pub mod node_survey;

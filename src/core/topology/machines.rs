@@ -1,4 +1,4 @@
-//! Counts machines and [sites](Cluster::part_of) as operators do: once, however many roles they have.
+//! Identifies and counts machines and [sites](Cluster::part_of) as operators do: once, however many roles they have.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use crate::topology::cluster::{Cluster, Node, NodeOrigin};
 
-/// Equal for the nodes that are [the same machine](Node::is_same_machine).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct MachineId {
+/// Nodes with the same name and the same addresses are one machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct MachineId {
     name: Arc<str>,
     /// In ascending order.
     addresses: Vec<IpAddr>,
@@ -17,14 +17,18 @@ pub(crate) struct MachineId {
 }
 
 impl MachineId {
-    pub(crate) fn new(cluster: &Cluster, node: &Node) -> MachineId {
-        let mut addresses: Vec<IpAddr> = node.addresses.iter().map(|address| address.ip).collect();
-        addresses.sort_unstable();
-
+    pub fn new(cluster: &Cluster, node: &Node) -> MachineId {
         let may_be_stand_in =
             node.origin == NodeOrigin::Placeholder || cluster.is_external() || cluster.writer.is_some();
         let site = may_be_stand_in.then(|| Arc::clone(cluster.site_key()));
-        MachineId { name: Arc::clone(&node.key), addresses, site }
+        MachineId { site, ..MachineId::from_configured(node) }
+    }
+
+    /// `node` must be written in clusters.toml, with its addresses.
+    pub fn from_configured(node: &Node) -> MachineId {
+        let mut addresses: Vec<IpAddr> = node.addresses.iter().map(|address| address.ip).collect();
+        addresses.sort_unstable();
+        MachineId { name: Arc::clone(&node.key), addresses, site: None }
     }
 }
 

@@ -82,6 +82,8 @@ impl ServerHandle {
             snapshot,
             steering: stats.state.steering_drain_timing(),
             pending_servers: &pending_servers,
+            loads: &stats.state.load_reports(),
+            pending_evictions: &stats.metrics.evictions.pending_addresses(),
             now: Instant::now(),
             unix_now: unix_now(),
         })

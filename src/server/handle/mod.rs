@@ -198,8 +198,9 @@ impl ServerHandle {
     /// Also replicates the override to the fleet, unless it is for this server only. Returns the reply for
     /// the operator.
     async fn apply_override(&self, request: &OverrideRequest) -> Result<ChangeOutcome, AdminError> {
-        let mut change =
-            validate_request(request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
+        let plan = Arc::clone(&self.context.snapshot_cell.load().plan);
+        let mut change = validate_request(request, &plan.inventory, Instant::now(), unix_now())
+            .map_err(AdminError::invalid)?;
         let fleet_guard = match self.fleet.wait_for_join().await.filter(|_| !request.here) {
             Some(fleet) => Some(fleet.lock_commands().await),
             None => None,

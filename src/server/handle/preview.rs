@@ -4,6 +4,7 @@ use crate::error::shutting_down;
 use crate::handle::ServerHandle;
 use crate::overrides::validate_request;
 use crate::requests::PublisherRequest;
+use std::sync::Arc;
 use std::time::Instant;
 use steerdns_io::admin::error::AdminError;
 use steerdns_io::admin::override_preview::{OverrideAction, OverridePreview};
@@ -26,7 +27,9 @@ impl ServerHandle {
             keep_scheduled: action == OverrideAction::Clear && at.is_empty(),
             ..OverrideRequest::default()
         };
-        let change = validate_request(&request, Instant::now(), unix_now()).map_err(AdminError::invalid)?;
+        let plan = Arc::clone(&self.context.snapshot_cell.load().plan);
+        let change = validate_request(&request, &plan.inventory, Instant::now(), unix_now())
+            .map_err(AdminError::invalid)?;
         let simulated =
             self.context.requests.try_call_blocking(|reply| PublisherRequest::PreviewOverride(change, reply));
         let simulated = simulated.unwrap_or_else(|| Err(shutting_down()))?;

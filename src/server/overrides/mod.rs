@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::error::ReplySender;
 use crate::state_writer::{StateWriter, WriteHandle};
 use crate::stats::ServerStats;
-use steerdns_config::clusters::selectors::{SelectorError, resolve_selector};
+use steerdns_config::clusters::selectors::{SelectorError, parse_unambiguous_selector, resolve_selector};
 use steerdns_config::text::duration;
 use steerdns_core::authority::impact::clients::{describe_names_losing_answers, find_routes_losing_answers};
 use steerdns_core::authority::impact::estimate::{ClusterEstimate, FailoverEstimate, estimate_failover};
@@ -132,10 +132,10 @@ pub(crate) fn requested_start_time(request: &OverrideRequest, requested_at: Dura
 /// `unix_time` is the wall-clock time at `now`. An error describes the invalid field.
 pub(crate) fn validate_request(
     request: &OverrideRequest,
+    inventory: &Inventory,
     now: Instant,
     unix_time: Duration,
 ) -> Result<OverrideChange, String> {
-    let target = NodeSelector::parse(&request.target)?;
     let verdict = &*request.verdict;
     if verdict == "clear" {
         let scope = match (request.here, request.keep_scheduled) {
@@ -152,9 +152,10 @@ pub(crate) fn validate_request(
             (false, true) => ClearScope::StartedBy(duration_to_millis(unix_time)),
             (false, false) => ClearScope::All,
         };
-        return Ok(OverrideChange::Clear(target, scope));
+        return Ok(OverrideChange::Clear(NodeSelector::parse(&request.target)?, scope));
     }
 
+    let target = parse_unambiguous_selector(&request.target, inventory)?;
     let invalid_verdict =
         || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
@@ -297,7 +298,7 @@ fn predict_effect(publisher: &Publisher, entry: RuntimeOverride) -> OverrideEffe
 }
 
 pub(crate) fn resolve_target(target: &str, inventory: &Inventory) -> Result<NodeSelector, AdminError> {
-    let target = NodeSelector::parse(target).map_err(AdminError::invalid)?;
+    let target = parse_unambiguous_selector(target, inventory).map_err(AdminError::invalid)?;
     resolve_selector(&target, inventory).map_err(|error| AdminError::not_found(error.to_string()))
 }
 

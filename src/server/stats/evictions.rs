@@ -1,6 +1,7 @@
-//! Counts evictions for `/metrics`, and holds their alert conditions.
+//! Counts evictions for `/metrics`, and holds their alert conditions and the pending ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use steerdns_core::base::lock::lock_ignore_poison;
@@ -26,6 +27,7 @@ pub(crate) struct EvictionStats {
     /// operators configure few hooks.
     counts: Mutex<BTreeMap<Arc<str>, [u64; 3]>>,
     conditions: Mutex<Vec<AlertCondition>>,
+    pending_addresses: Mutex<Arc<BTreeSet<IpAddr>>>,
 }
 
 impl EvictionStats {
@@ -35,6 +37,14 @@ impl EvictionStats {
 
     pub(crate) fn alert_conditions(&self) -> Vec<AlertCondition> {
         lock_ignore_poison(&self.conditions).clone()
+    }
+
+    pub(crate) fn set_pending_addresses(&self, addresses: BTreeSet<IpAddr>) {
+        *lock_ignore_poison(&self.pending_addresses) = Arc::new(addresses);
+    }
+
+    pub(crate) fn pending_addresses(&self) -> Arc<BTreeSet<IpAddr>> {
+        Arc::clone(&lock_ignore_poison(&self.pending_addresses))
     }
 
     /// Exports the hook's counters even while they are zero, so that its first eviction shows as an increase.

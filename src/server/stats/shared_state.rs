@@ -219,7 +219,7 @@ impl SharedState {
     }
 
     /// Returns the reports of the balancer's last step.
-    pub(super) fn load_reports(&self) -> Arc<[ReportedLoad]> {
+    pub(crate) fn load_reports(&self) -> Arc<[ReportedLoad]> {
         let balance = lock_ignore_poison(&self.balance);
         balance.as_ref().map(|balance| Arc::clone(&balance.loads)).unwrap_or_default()
     }

@@ -32,7 +32,7 @@ use steerdns_core::steering::balance::input::UTILIZATION_MAX;
 use steerdns_core::steering::choose::PoolStatus;
 use steerdns_core::steering::service::ServiceId;
 use steerdns_core::topology::cluster::{Cluster, ClusterId, IpFamily, Node};
-use steerdns_core::topology::machines::count_machines;
+use steerdns_core::topology::machines::{MachineId, count_machines};
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::OVERRIDES_FILE;
 
@@ -177,7 +177,11 @@ impl ServerStats {
                     .nodes
                     .iter()
                     .zip(nodes.states)
-                    .map(|(node, state)| status::NodeStatus { node: Arc::clone(&node.key), state })
+                    .map(|(node, state)| status::NodeStatus {
+                        node: Arc::clone(&node.key),
+                        state,
+                        machine: MachineId::new(cluster, node),
+                    })
                     .collect(),
                 targets: pools
                     .targets

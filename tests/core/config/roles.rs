@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use steerdns_config::clusters::selectors::resolve_selector;
+use steerdns_config::clusters::selectors::{parse_unambiguous_selector, resolve_selector};
 use steerdns_config::diagnostic::{Severity, render};
 use steerdns_core::authority::answer::worker::Worker;
 use steerdns_core::authority::content_steering::{PathwayIds, PathwaySettings, SteeredPlayer, rank_pathways};
@@ -319,6 +319,24 @@ fn machine_in_two_clusters_has_one_name() {
     assert!(problems(&clusters("n = ['192.0.2.11']"), services).contains("already used"));
     assert_eq!(select("n = ['192.0.2.11']", "192.0.2.11"), None);
     assert_eq!(select("m = ['192.0.2.12']", "m"), None);
+}
+
+#[test]
+fn name_of_a_role_and_a_machine_is_refused_unless_the_role_has_all_of_its_nodes() {
+    let parse = |roles: &str, target: &str| {
+        let clusters = format!(
+            "[cluster.fra]\nplace = 'fra'\nroles = ['edge', 'ingest']\nnode.fra-1 = ['192.0.2.11']\n\
+             node.fra-ingest = {{ addresses = ['192.0.2.12'], roles = {roles} }}\n"
+        );
+        let plan = config_files(&clusters, SERVICES).load().unwrap().plan;
+        parse_unambiguous_selector(target, &plan.inventory)
+    };
+
+    let error = parse("['edge', 'ingest']", "fra-ingest").unwrap_err();
+    assert!(error.contains("`fra/fra-ingest`") && error.contains("`fra-ingest/*`"), "{error}");
+    assert!(parse("['edge']", "FRA-ingest").is_err());
+    assert!(parse("['edge', 'ingest']", "fra-ingest/*").is_ok());
+    assert!(parse("['ingest']", "fra-ingest").is_ok());
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests when the nodes of a `drain` or `down` override are reported as safe to stop.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +60,7 @@ struct DrainFixture {
     tracker: DrainTracker,
     steering: Option<SteeringDrainTiming>,
     pending_servers: Vec<Arc<str>>,
+    pending_evictions: BTreeSet<IpAddr>,
 }
 
 impl DrainFixture {
@@ -70,7 +73,13 @@ impl DrainFixture {
         let mut sim = SimServer::start(files).unwrap();
         sim.bring_all_up();
         let tracker = DrainTracker::new(sim.now);
-        DrainFixture { sim, tracker, steering: None, pending_servers: Vec::new() }
+        DrainFixture {
+            sim,
+            tracker,
+            steering: None,
+            pending_servers: Vec::new(),
+            pending_evictions: BTreeSet::new(),
+        }
     }
 
     /// Starts a server with all nodes up. `checks` is added to clusters.toml.
@@ -99,6 +108,8 @@ impl DrainFixture {
             snapshot: &self.sim.snapshot,
             steering: self.steering,
             pending_servers: &pending_servers,
+            loads: &[],
+            pending_evictions: &self.pending_evictions,
             now: self.sim.now,
             unix_now: START_TIME + self.sim.uptime(),
         };
@@ -140,6 +151,7 @@ fn nodes_can_be_stopped_after_the_longest_ttl_of_their_own_services() {
             caches_expire: "2027-01-15T08:02:18.000Z".into(),
             caches_expire_in_s: 138,
             browser_caches_expire_in_s: 197,
+            unmeasured: vec!["sin/sin-1".into(), "sin/sin-2".into()],
             ..DrainProgress::default()
         };
         assert_eq!(fixture.set_override(action, "sin"), expected);
@@ -291,6 +303,22 @@ fn nodes_with_clients_or_an_unreadable_count_cannot_be_stopped() {
     fixture.sim.bring_down(&sin_2);
     // A node keeps its clients if it fails its health check only briefly.
     fixture.assert_safe_without_browsers_after(30);
+}
+
+#[test]
+fn wait_lasts_until_the_eviction_hook_has_run_unless_no_client_is_counted() {
+    for (check, is_safe) in [("edge", false), ("count", true)] {
+        let mut fixture = DrainFixture::new(&play(check, 10));
+        fixture.pending_evictions.insert([192, 0, 2, 11].into());
+        if check == "count" {
+            fixture.report_clients("sin/sin-1", Some(0));
+        }
+        fixture.set_override("drain", "sin/sin-1");
+        assert_eq!(fixture.advance(100).safe_to_stop, is_safe);
+
+        fixture.pending_evictions.clear();
+        assert!(fixture.advance(0).safe_to_stop);
+    }
 }
 
 #[test]

@@ -156,6 +156,8 @@ fn wait_for_drain(server: &SimServer) -> Option<DrainProgress> {
             snapshot,
             steering: None,
             pending_servers: &|_| Vec::new(),
+            loads: &[],
+            pending_evictions: &Default::default(),
             now,
             unix_now: elapsed,
         };

@@ -580,8 +580,15 @@ fn dual_stack_machine_is_safe_to_stop_only_after_both_addresses_are_drained() {
         let [_, progress] = [Duration::ZERO, DRAIN_TIME].map(|time| {
             sim.advance(time);
             let (snapshot, now, unix_now) = (&sim.snapshot, sim.now, sim.uptime());
-            let inputs =
-                DrainInputs { snapshot, steering: None, pending_servers: &|_| Vec::new(), now, unix_now };
+            let inputs = DrainInputs {
+                snapshot,
+                steering: None,
+                pending_servers: &|_| Vec::new(),
+                loads: &[],
+                pending_evictions: &Default::default(),
+                now,
+                unix_now,
+            };
             tracker.update(inputs).remove(0).unwrap()
         });
         assert_eq!(progress.unpaired, ["sin/198-51-100-1"]);

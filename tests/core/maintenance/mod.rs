@@ -10,3 +10,4 @@ mod renames;
 mod replaced_nodes;
 mod scheduled_overrides;
 mod starting_nodes;
+mod stopping;

@@ -122,7 +122,7 @@ fn drain_disconnects_the_clients_of_nginx_rtmp() {
     // The fixture's nodes have documentation addresses, so the hook names nginx directly.
     let fixture = ServerFixture::new();
     let hook = format!(
-        "[evict.edges]\nkind = \"exec\"\ncauses = [\"drain\"]\n\
+        "[evict.edges]\nkind = \"exec\"\ncauses = [\"drain\"]\ndelay = \"1s\"\n\
          command = [\"{SCRIPT}\", \"nginx-rtmp\", \"http://{http}/control\"]\n"
     );
     fixture.write_file("steerdns.toml", &format!("{SERVER_TOML}{hook}"));

@@ -26,6 +26,11 @@ fn dashboard_is_readable_and_searchable_with_500_clusters_and_5000_nodes() {
 }
 
 #[test]
+fn dashboard_drains_a_machine_with_two_roles_in_a_browser() {
+    run_browser_script("dashboard_roles.js");
+}
+
+#[test]
 fn dashboard_shows_a_surge_and_an_odd_fleet_member_in_a_browser() {
     run_browser_script("dashboard_load.js");
 }

@@ -84,6 +84,12 @@ fn wait_returns_after_caches_have_expired_and_the_last_client_has_left() {
         let status = server.cli_stdout(&["status", "--format", "text"]);
         status.contains("kernel (resolver caches have expired") && status.contains("; 17 clients connected)")
     });
+    drain.wait_for_line("--ignore-clients");
+    let mut impatient =
+        WaitingCommand::start(&server, &["drain", "sin-1", "--ignore-browsers", "--ignore-clients"]);
+    impatient.wait_for_line("17 clients connected (not waiting for clients)");
+    assert_eq!(impatient.finish().0, Some(0));
+
     connections.store(1, Ordering::SeqCst);
     drain.wait_for_line("sin/sin-1: safe to stop");
     assert_eq!(drain.finish().0, Some(0));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Plan, RouteAnswer, ServiceRoute};
 use crate::dns::wire::qname::QueryName;
 use crate::health::check::may_serve_browsers;
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{Cluster, ClusterId};
 
 /// How long Chromium and Firefox cache an answer, however little of its TTL remains.
 const BROWSER_CACHE_TIME: Duration = Duration::from_secs(60);
@@ -33,12 +33,22 @@ impl Plan {
     pub(crate) fn browser_cache_time_for_cluster(&self, id: ClusterId) -> Duration {
         let cluster = self.inventory.cluster(id);
         let routes = self.distinct_routes().filter(self.route_filter_for_cluster(id));
-        let routes = routes.filter(|route| {
-            self.pool_kind(route)
-                .effective_check(cluster)
-                .is_none_or(|check| may_serve_browsers(&self.checks, check))
-        });
-        routes.map(|route| route.cache_time() + BROWSER_CACHE_TIME).max().unwrap_or_default()
+        routes
+            .map(|route| self.browser_cache_time(cluster, route, route.cache_time()))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// The same for one route, whose answers resolvers keep for `resolver_time`.
+    pub(crate) fn browser_cache_time(
+        &self,
+        cluster: &Cluster,
+        route: &ServiceRoute,
+        resolver_time: Duration,
+    ) -> Duration {
+        let check = self.pool_kind(route).effective_check(cluster);
+        let has_browsers = check.is_none_or(|check| may_serve_browsers(&self.checks, check));
+        if has_browsers { resolver_time + BROWSER_CACHE_TIME } else { Duration::ZERO }
     }
 
     /// Returns whether Content Steering can send video players to the cluster, which needs a hostname for it:

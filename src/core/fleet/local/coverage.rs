@@ -82,7 +82,7 @@ impl LocalMember {
 }
 
 fn is_ineffective(runtime: &RuntimeOverride, snapshot: &Snapshot, by_address: &NodesByAddress<'_>) -> bool {
-    let nodes = by_address.find_nodes(runtime);
+    let nodes = by_address.find_nodes(runtime).nodes;
     for (id, indexes) in &nodes {
         let overrides = &snapshot.pools[*id].overrides;
         let is_in_service = |index: &usize| {

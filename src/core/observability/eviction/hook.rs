@@ -11,8 +11,8 @@ use crate::observability::alert::delivery::receiver::DeliveryMethod;
 pub struct EvictionHook {
     pub name: Arc<str>,
     pub filter: EvictionFilter,
-    /// The additional wait after cached DNS responses have expired.
-    pub delay: Duration,
+    /// The additional wait after cached DNS responses have expired. If `None`, it depends on the eviction.
+    pub delay: Option<Duration>,
     /// The maximum number of evictions that the whole fleet starts in any minute.
     pub max_per_minute: usize,
     /// How the hook is run: [`DeliveryMethod::Webhook`] or [`DeliveryMethod::Exec`].

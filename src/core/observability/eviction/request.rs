@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -40,6 +41,8 @@ pub struct EvictionRequest {
     /// The node's addresses, in file order.
     pub addresses: Vec<IpAddr>,
     pub cause: EvictionCause,
+    /// The additional wait after cached DNS responses have expired.
+    pub delay: Duration,
     /// The override's reason or the health check's failure, in one line. It may contain text from the node.
     pub reason: String,
     /// The names of the node's services that the hook selects, without the final dot.

@@ -19,7 +19,7 @@ use crate::observability::alert::display_state::{DisplayState, collect_node_stat
 use crate::observability::shares::ClusterShares;
 use crate::observability::shares::tracker::{ClusterAnswers, ShareTracker};
 use crate::steering::choose::ChoiceReason;
-use crate::topology::cluster::{Cluster, Inventory};
+use crate::topology::cluster::Cluster;
 use crate::topology::machines::MachineId;
 
 /// The values of the server's counters at one moment. All count from the start of the server.
@@ -153,7 +153,8 @@ impl SeriesSampler {
         let clusters = collect_node_states(snapshot).into_iter().zip(&snapshot.pools);
         let states: Vec<_> = clusters.map(|(nodes, pools)| smooth_states(nodes.states, pools)).collect();
         self.health = Some(states.iter().map(|nodes| summarize_health(nodes)).collect());
-        self.machines = Some(count_healthy_machines(&snapshot.plan.inventory, &states));
+        let machines = snapshot.plan.inventory.nodes().map(|(cluster, node)| MachineId::new(cluster, node));
+        self.machines = Some(count_healthy_machines(machines.zip(states.into_iter().flatten())));
     }
 
     fn build_sample(&self, increase: &CounterReading, elapsed: Duration) -> SeriesSample {
@@ -194,16 +195,14 @@ fn smooth_states(mut nodes: Vec<DisplayState>, pools: &ClusterPools) -> Vec<Disp
 }
 
 fn is_healthy(state: DisplayState) -> bool {
-    matches!(state, DisplayState::Up | DisplayState::HeldUp)
+    matches!(state, DisplayState::Up | DisplayState::HeldUp | DisplayState::Suspect)
 }
 
-/// `states` has the nodes of each cluster. A machine is healthy if it is so in all of its roles that a service uses.
-fn count_healthy_machines(inventory: &Inventory, states: &[Vec<DisplayState>]) -> HealthyNodeCount {
+/// A machine is healthy if it is so in all of its roles that a service uses.
+pub fn count_healthy_machines(nodes: impl Iterator<Item = (MachineId, DisplayState)>) -> HealthyNodeCount {
     let mut machines: HashMap<MachineId, bool> = HashMap::new();
-    for ((cluster, node), state) in inventory.nodes().zip(states.iter().flatten()) {
-        if *state != DisplayState::Unused {
-            *machines.entry(MachineId::new(cluster, node)).or_insert(true) &= is_healthy(*state);
-        }
+    for (machine, state) in nodes.filter(|(_, state)| *state != DisplayState::Unused) {
+        *machines.entry(machine).or_insert(true) &= is_healthy(state);
     }
 
     HealthyNodeCount {

@@ -16,6 +16,7 @@ use crate::observability::alert::display_state::DisplayState;
 use crate::observability::full_nodes::describe_full_nodes;
 use crate::observability::shares::{ClusterFailover, ClusterShare, FailoverDestination};
 use crate::topology::cluster::OverrideKind;
+use crate::topology::machines::MachineId;
 
 /// A shedding cluster also shows its expected load if that exceeds the reported one by this much.
 const NOTABLE_LOAD_DIFFERENCE: f64 = 0.15;
@@ -27,7 +28,7 @@ const SERVING_STATES: [DisplayState; 4] =
 #[serde(default)]
 pub struct ClusterStatus {
     pub cluster: Arc<str>,
-    /// The key of the cluster's [site](crate::topology::cluster::Cluster::part_of). Earlier releases omit it.
+    /// The key of the cluster's [site](crate::topology::cluster::Cluster::part_of).
     pub site: Arc<str>,
     pub region: Option<Arc<str>>,
     /// Latitude and longitude.
@@ -104,6 +105,8 @@ pub struct ClusterLoadStatus {
 pub struct NodeStatus {
     pub node: Arc<str>,
     pub state: DisplayState,
+    #[serde(skip)]
+    pub machine: MachineId,
 }
 
 /// The status of one address of a node under one check.
@@ -216,13 +219,9 @@ pub struct NodeStateCounts {
 }
 
 impl ClusterStatus {
-    pub fn site_key(&self) -> &str {
-        if self.site.is_empty() { &self.cluster } else { &self.site }
-    }
-
     /// Returns whether `name` is the key of the cluster or of its site.
     pub fn has_name(&self, name: &str) -> bool {
-        *self.cluster == *name || self.site_key() == name
+        *self.cluster == *name || *self.site == *name
     }
 
     /// Returns a phrase such as "sheds 40% of its clients" if load balancing sends some of them elsewhere.

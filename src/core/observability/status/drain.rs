@@ -9,6 +9,8 @@ use crate::base::time::humanize_rfc3339;
 
 /// The maximum number of nodes or nameservers that a description names.
 const MAX_LISTED_NAMES: usize = 3;
+/// An idle node still sends a little, for probes, logs and relays.
+pub(super) const MAX_IDLE_TRAFFIC_PERCENT: u32 = 2;
 const UNPAIRED_ADDRESSES: &str =
     "the inventory does not pair the IPv4 and IPv6 addresses of dual-stack machines";
 
@@ -35,23 +37,53 @@ pub struct DrainProgress {
     pub pending_servers: Vec<Arc<str>>,
     /// How many clients are connected to the nodes. `None` if no health check has read a count.
     pub clients: Option<u64>,
-    /// The nodes whose health check should read a client count but does not, unless they stay down.
+    /// The traffic of the busiest node without a client count, as a share of its capacity, rounded up.
+    pub traffic_percent: Option<u32>,
+    /// The nodes whose check should read a client count or their traffic but does not, unless they stay down.
     pub uncounted: Vec<String>,
+    /// The nodes whose clients are not waited for, because nothing measures them.
+    pub unmeasured: Vec<String>,
+    /// The nodes that may have clients, and for which an eviction hook is still to run.
+    pub pending_evictions: Vec<String>,
+    /// The nodes as which the machines still serve other roles.
+    pub other_roles: Vec<String>,
     /// The seconds until the DNS caches of browsers expire; 0 if browsers cannot use the nodes' services.
     pub browser_caches_expire_in_s: u64,
-    /// Whether nothing remains but the caches of browsers.
+    /// Whether nothing remains to wait for but the caches of browsers.
+    pub complete_except_for_browsers: bool,
+    /// Whether nothing remains to wait for.
+    pub complete: bool,
+    /// `complete_except_for_browsers`, if there are no `other_roles`.
     pub safe_except_for_browsers: bool,
-    /// Whether nothing remains.
+    /// `complete`, if there are no `other_roles`.
     pub safe_to_stop: bool,
 }
 
 impl DrainProgress {
+    /// Returns whether resolvers no longer send clients to the nodes.
+    pub fn have_caches_expired(&self) -> bool {
+        self.in_rotation.is_empty() && self.pending_servers.is_empty() && self.caches_expire_in_s == 0
+    }
+
+    /// Returns whether the nodes have clients, or cannot show that they have none.
+    pub fn awaits_clients(&self) -> bool {
+        self.clients > Some(0)
+            || self.traffic_percent > Some(MAX_IDLE_TRAFFIC_PERCENT)
+            || !self.uncounted.is_empty()
+            || !self.pending_evictions.is_empty()
+    }
+
     pub fn describe(&self, format_seconds: fn(u64) -> String) -> String {
         let mut parts = Vec::new();
         let is_cached_by_browsers = self.browser_caches_expire_in_s > 0;
-        if self.safe_to_stop {
+        if self.safe_to_stop || self.complete {
+            let outcome = if self.safe_to_stop { "safe to stop" } else { "drained" };
             let condition = if is_cached_by_browsers { " unless viewers use browsers" } else { "" };
-            parts.push(format!("safe to stop{condition}"));
+            parts.push(format!("{outcome}{condition}"));
+        }
+        if !self.other_roles.is_empty() {
+            let roles = join_truncated(&self.other_roles, MAX_LISTED_NAMES);
+            parts.push(format!("do not stop machines that still serve other roles: {roles}"));
         }
 
         parts.push(if !self.in_rotation.is_empty() {
@@ -76,25 +108,39 @@ impl DrainProgress {
             "caches have expired".to_owned()
         });
 
-        parts.extend(self.clients.map(format_client_count));
-        if !self.uncounted.is_empty() {
-            parts.push(format!(
-                "cannot read the number of clients connected to {}",
-                join_truncated(&self.uncounted, MAX_LISTED_NAMES)
-            ));
-        } else if !self.safe_to_stop
-            && !is_cached_by_browsers
-            && self.caches_expire_in_s == 0
-            && self.clients == Some(0)
-        {
-            parts.push("confirming that no clients remain".to_owned());
-        }
+        parts.extend(self.describe_clients());
         if self.in_rotation.is_empty() && !self.unpaired.is_empty() {
             parts.push(format!(
                 "{UNPAIRED_ADDRESSES}, so check that both drained addresses belong to one machine"
             ));
         }
         parts.join("; ")
+    }
+
+    fn describe_clients(&self) -> Vec<String> {
+        let list = |nodes: &[String]| join_truncated(nodes, MAX_LISTED_NAMES);
+        let mut parts = Vec::from_iter(self.clients.map(format_client_count));
+        parts.extend(self.traffic_percent.map(|percent| format!("traffic at {percent}% of capacity")));
+        let has_reading = !parts.is_empty();
+
+        if !self.uncounted.is_empty() {
+            parts.push(format!("cannot read the clients or traffic of {}", list(&self.uncounted)));
+        }
+        if !self.pending_evictions.is_empty() {
+            parts.push(format!("waiting for the eviction of {}", list(&self.pending_evictions)));
+        }
+
+        if !self.safe_to_stop && !self.complete {
+            let is_cached = !self.have_caches_expired() || self.browser_caches_expire_in_s > 0;
+            if has_reading && !is_cached && !self.awaits_clients() {
+                parts.push("confirming that no clients remain".to_owned());
+            }
+        } else if !has_reading {
+            parts.push("connected clients were not counted".to_owned());
+        } else if !self.unmeasured.is_empty() {
+            parts.push(format!("the clients of {} were not counted", list(&self.unmeasured)));
+        }
+        parts
     }
 
     /// There must be at least one node in `in_rotation`.
@@ -145,7 +191,7 @@ mod tests {
         );
         assert_eq!(
             describe(DrainProgress { uncounted: vec!["sin/sin-1".into()], ..DrainProgress::default() }),
-            "caches have expired; cannot read the number of clients connected to sin/sin-1"
+            "caches have expired; cannot read the clients or traffic of sin/sin-1"
         );
         assert_eq!(
             describe(DrainProgress { clients: Some(0), safe_to_stop: true, ..DrainProgress::default() }),
@@ -158,7 +204,21 @@ mod tests {
                 ..DrainProgress::default()
             }),
             "safe to stop unless viewers use browsers; resolver caches have expired, but browsers may use the \
-             nodes for another 60s"
+             nodes for another 60s; connected clients were not counted"
+        );
+        assert_eq!(
+            describe(DrainProgress { traffic_percent: Some(67), ..DrainProgress::default() }),
+            "caches have expired; traffic at 67% of capacity"
+        );
+        assert_eq!(
+            describe(DrainProgress {
+                other_roles: vec!["sin-edge/sin-1".into()],
+                clients: Some(0),
+                complete: true,
+                ..DrainProgress::default()
+            }),
+            "drained; do not stop machines that still serve other roles: sin-edge/sin-1; caches have expired; \
+             0 clients connected"
         );
     }
 }

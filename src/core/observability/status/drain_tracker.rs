@@ -3,29 +3,25 @@
 //! The cache time counts from the last moment at which any nameserver may have returned the nodes. That can
 //! be later than the override's start, and a snapshot does not show it, so the tracker remembers it.
 
-use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::cell::{LazyCell, OnceCell};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::DrainProgress;
+use super::drain_clients::{CheckReadings, NodeIndex, RemainingClients};
 use crate::authority::impact::last_resort::find_last_resort_clusters;
-use crate::authority::impact::shared_addresses::NodesByAddress;
+use crate::authority::impact::shared_addresses::{AffectedNodes, NodesByAddress};
 use crate::authority::snapshot::earlier_answers::CacheTimes;
-use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
+use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::time::format_rfc3339;
 use crate::health::overrides::RuntimeOverride;
-use crate::health::verdict::Verdict;
+use crate::health::quality::ReportedLoad;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
 use crate::topology::machines::MachineId;
 
-/// The longest time that a client count takes from its probe into a snapshot.
-const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
-/// How long a node without a client count must be down before its clients are assumed to be gone. A busy node
-/// can fail its health check for a few seconds and keep all of them.
-const DOWN_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Unbound counts in whole seconds, so it can return an answer for almost a second more than its TTL.
 const RESOLVER_ROUNDING: Duration = Duration::from_secs(1);
 /// The tolerance for rounding a Unix time up, because the two clocks are not read at the same instant.
@@ -49,6 +45,9 @@ pub struct DrainInputs<'i> {
     pub steering: Option<SteeringDrainTiming>,
     /// Returns the other nameservers of the fleet that have not confirmed an override.
     pub pending_servers: &'i dyn Fn(&RuntimeOverride) -> Vec<Arc<str>>,
+    pub loads: &'i [ReportedLoad],
+    /// The addresses of the nodes for which an eviction hook is still to run.
+    pub pending_evictions: &'i BTreeSet<IpAddr>,
     pub now: Instant,
     /// The Unix time at `now`.
     pub unix_now: Duration,
@@ -77,6 +76,8 @@ struct DrainHistory {
     was_served: bool,
     /// The time after which no nameserver has returned the nodes.
     served_until: Instant,
+    /// Whether the machines served other roles at the previous update.
+    had_other_roles: bool,
     /// The longest times since the override started. A reload does not shorten the TTL of cached answers.
     cache_times: CacheTimes,
     /// Whether the override last selected only nodes that may leave while they drain: those of dynamic zones,
@@ -94,11 +95,10 @@ struct DrainedNodes {
     steering: Option<(Instant, Duration)>,
     in_rotation: Vec<String>,
     unpaired: Vec<String>,
-    /// Has only the machines for which a check has read a count.
-    clients: HashMap<MachineId, u32>,
-    uncounted: Vec<String>,
-    /// The maximum age of the counts in `clients`.
-    max_count_age: Duration,
+    /// The machines' nodes in roles that are not drained.
+    other_roles: Vec<String>,
+    clients: RemainingClients,
+    pending_evictions: Vec<String>,
 }
 
 impl DrainTracker {
@@ -113,7 +113,8 @@ impl DrainTracker {
         let DrainInputs { snapshot, now, .. } = inputs;
         let mut previous = std::mem::take(&mut self.histories);
         let last_resorts = OnceCell::new();
-        let by_address = OnceCell::new();
+        let by_address = LazyCell::new(|| NodesByAddress::new(&snapshot.plan.inventory));
+        let readings = LazyCell::new(|| CheckReadings::new(inputs.loads));
         let active = snapshot.overrides.iter().map(|runtime| (runtime, true));
         let scheduled = snapshot.scheduled.iter().map(|runtime| (runtime, false));
 
@@ -134,6 +135,7 @@ impl DrainTracker {
                 was_served: runtime.since >= self.started || key.is_fleet_wide,
                 // The previous run may have returned the nodes until it stopped.
                 served_until: runtime.since.max(self.started),
+                had_other_roles: false,
                 cache_times: CacheTimes::default(),
                 has_only_dynamic_nodes: !runtime.addresses.is_empty(),
             });
@@ -150,10 +152,8 @@ impl DrainTracker {
                 continue;
             }
 
-            let mut drained = DrainedNodes::default();
-            for (id, nodes) in by_address.get_or_init(|| NodesByAddress::new(inventory)).find_nodes(runtime) {
-                drained.add_cluster(inputs, runtime, id, &nodes, &last_resorts);
-            }
+            let affected = by_address.find_nodes(runtime);
+            let mut drained = DrainedNodes::new(inputs, runtime, affected, &readings, &last_resorts);
             if is_active {
                 history.cache_times = history.cache_times.max(drained.cache_times);
             } else {
@@ -163,7 +163,10 @@ impl DrainTracker {
 
             let pending_servers = (inputs.pending_servers)(runtime);
             let is_served = !drained.in_rotation.is_empty() || !pending_servers.is_empty();
-            if std::mem::replace(&mut history.was_served, is_served) || is_served {
+            let has_other_roles = !drained.other_roles.is_empty();
+            let has_lost_last_role =
+                std::mem::replace(&mut history.had_other_roles, has_other_roles) && !has_other_roles;
+            if std::mem::replace(&mut history.was_served, is_served) || is_served || has_lost_last_role {
                 history.served_until = now;
             }
             all_progress.push(Some(build_progress(inputs, runtime, &history, drained, pending_servers)));
@@ -195,13 +198,15 @@ fn build_progress(
     let unix_expiry =
         (unix_now + remaining).saturating_sub(now.saturating_duration_since(expiry) + CLOCK_READ_SKEW);
 
-    // Clients can connect until caches expire, so only a count that was read after that proves anything.
-    let clients = drained.clients.values().map(|count| u64::from(*count)).reduce(|sum, count| sum + count);
-    let is_idle = clients.unwrap_or(0) == 0 && drained.uncounted.is_empty() && !history.was_served;
-    let is_idle_after = |expiry: Instant| is_idle && now >= expiry + drained.max_count_age;
+    let is_idle_after = |expiry: Instant| {
+        !history.was_served
+            && now >= expiry
+            && drained.clients.have_left_after(expiry)
+            && drained.pending_evictions.is_empty()
+    };
     let browser_expiry = (!browser_cache_time.is_zero()).then(|| removed_at + browser_cache_time);
-    let safe_except_for_browsers = is_idle_after(expiry);
-    let safe_to_stop = safe_except_for_browsers && browser_expiry.is_none_or(is_idle_after);
+    let complete_except_for_browsers = is_idle_after(expiry);
+    let complete = complete_except_for_browsers && browser_expiry.is_none_or(is_idle_after);
     DrainProgress {
         cache_time_s: ceil_secs(max_ttl.max(steering_time)),
         content_steering: steering_time > max_ttl,
@@ -210,21 +215,86 @@ fn build_progress(
         in_rotation: drained.in_rotation,
         unpaired: drained.unpaired,
         pending_servers,
-        clients,
-        uncounted: drained.uncounted,
+        clients: drained.clients.count(),
+        traffic_percent: drained.clients.traffic_percent,
+        uncounted: drained.clients.uncounted,
+        unmeasured: drained.clients.unmeasured,
+        pending_evictions: drained.pending_evictions,
         browser_caches_expire_in_s: browser_expiry
             .map_or(0, |end| ceil_secs(end.saturating_duration_since(now))),
-        safe_except_for_browsers,
-        safe_to_stop,
+        complete_except_for_browsers,
+        complete,
+        safe_except_for_browsers: complete_except_for_browsers && drained.other_roles.is_empty(),
+        safe_to_stop: complete && drained.other_roles.is_empty(),
+        other_roles: drained.other_roles,
     }
 }
 
 impl DrainedNodes {
-    /// Adds the nodes of cluster `id` with these indexes. `last_resorts` caches the result of
-    /// [`find_last_resort_clusters`].
+    /// `last_resorts` caches the result of [`find_last_resort_clusters`].
+    fn new(
+        inputs: DrainInputs<'_>,
+        runtime: &RuntimeOverride,
+        AffectedNodes { mut nodes, other_roles }: AffectedNodes,
+        readings: &CheckReadings<'_>,
+        last_resorts: &OnceCell<BTreeSet<ClusterId>>,
+    ) -> DrainedNodes {
+        let snapshot = inputs.snapshot;
+        let inventory = &snapshot.plan.inventory;
+        let mut drained = DrainedNodes::default();
+
+        // A role that another override has drained must be waited for too.
+        let mut serving_by_address: HashMap<IpAddr, Vec<NodeIndex>> = HashMap::new();
+        let mut is_cluster_used = HashMap::new();
+        for (id, index) in other_roles {
+            let cluster = inventory.cluster(id);
+            let is_used = *is_cluster_used
+                .entry(id)
+                .or_insert_with(|| !snapshot.plan.max_ttl_for_cluster(id).is_zero());
+            if is_used
+                && (is_in_rotation(snapshot, (id, index), last_resorts)
+                    || may_be_served_by_peers(inputs, (id, index)))
+            {
+                drained.other_roles.push(format!("{}/{}", cluster.key, cluster.nodes[index].key));
+                for address in &cluster.nodes[index].addresses {
+                    serving_by_address.entry(address.ip).or_default().push((id, index));
+                }
+            } else {
+                nodes.entry(id).or_default().insert(index);
+            }
+        }
+
+        for (&id, indexes) in &nodes {
+            drained.add_cluster(inputs, runtime, id, indexes, last_resorts);
+        }
+
+        let mut evicted = Vec::new();
+        for (id, index) in nodes.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index))) {
+            let cluster = inventory.cluster(id);
+            let node = &cluster.nodes[index];
+            let serving = node.addresses.iter().find_map(|address| serving_by_address.get(&address.ip));
+            drained.clients.add_node(
+                snapshot,
+                readings,
+                (id, index),
+                serving.map_or(&[], Vec::as_slice),
+                inputs.now,
+            );
+            if node.addresses.iter().any(|address| inputs.pending_evictions.contains(&address.ip)) {
+                evicted.push((cluster, node));
+            }
+        }
+
+        evicted.retain(|(cluster, node)| !drained.clients.is_counted_empty(&MachineId::new(cluster, node)));
+        drained.pending_evictions =
+            evicted.iter().map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
+        drained
+    }
+
+    /// Adds the nodes of cluster `id` with these indexes.
     fn add_cluster(
         &mut self,
-        DrainInputs { snapshot, steering, now, .. }: DrainInputs<'_>,
+        DrainInputs { snapshot, steering, .. }: DrainInputs<'_>,
         runtime: &RuntimeOverride,
         id: ClusterId,
         nodes: &BTreeSet<usize>,
@@ -233,11 +303,8 @@ impl DrainedNodes {
         let plan = &*snapshot.plan;
         let pools = &*snapshot.pools[id];
         let cluster = plan.inventory.cluster(id);
-        for &index in nodes {
-            let node = &cluster.nodes[index];
-            self.addresses.extend(node.addresses.iter().map(|address| address.ip));
-            self.add_clients(cluster, pools, index, now);
-        }
+        let addresses = nodes.iter().flat_map(|index| &cluster.nodes[*index].addresses);
+        self.addresses.extend(addresses.map(|address| address.ip));
 
         let cache_times = plan.cache_times_for_cluster(id);
         if cache_times.resolvers.is_zero() {
@@ -246,18 +313,8 @@ impl DrainedNodes {
         }
         self.cache_times = self.cache_times.max(cache_times);
 
-        for &index in nodes {
-            let effective = pools.overrides.get(index).and_then(Option::as_ref);
-            let is_in_rotation = match effective.map(|effective| effective.kind) {
-                Some(OverrideKind::Down) => false,
-                Some(OverrideKind::Drain) => {
-                    last_resorts.get_or_init(|| find_last_resort_clusters(snapshot)).contains(&id)
-                }
-                Some(OverrideKind::Up) | None => true,
-            };
-            if is_in_rotation {
-                self.in_rotation.push(format!("{}/{}", cluster.key, cluster.nodes[index].key));
-            }
+        for &index in nodes.iter().filter(|index| is_in_rotation(snapshot, (id, **index), last_resorts)) {
+            self.in_rotation.push(format!("{}/{}", cluster.key, cluster.nodes[index].key));
         }
         self.add_unpaired_nodes(runtime, cluster, pools);
 
@@ -306,42 +363,34 @@ impl DrainedNodes {
             }
         }
     }
+}
 
-    /// All addresses, checks and roles of a machine may count the same clients, so the highest count applies.
-    fn add_clients(&mut self, cluster: &Cluster, pools: &ClusterPools, index: usize, now: Instant) {
-        let node = &cluster.nodes[index];
-        let mut by_check: BTreeMap<&str, Vec<&TargetState>> = BTreeMap::new();
-        for state in &pools.targets {
-            let check = &state.target.spec.check;
-            if usize::from(state.target.node) == index && check.kind.counts_clients() {
-                by_check.entry(&*check.key).or_default().push(state);
-            }
+/// A node without an override counts even if it is down, because it can return at any time.
+fn is_in_rotation(
+    snapshot: &Snapshot,
+    (id, index): NodeIndex,
+    last_resorts: &OnceCell<BTreeSet<ClusterId>>,
+) -> bool {
+    let effective = snapshot.pools[id].overrides.get(index).and_then(Option::as_ref);
+    match effective.map(|effective| effective.kind) {
+        Some(OverrideKind::Down) => false,
+        Some(OverrideKind::Drain) => {
+            last_resorts.get_or_init(|| find_last_resort_clusters(snapshot)).contains(&id)
         }
-        let mut node_clients: Option<u32> = None;
-        let mut is_uncounted = false;
-        for states in by_check.values() {
-            let clients = states.iter().filter_map(|state| state.health.self_report.clients).max();
-            node_clients = node_clients.max(clients);
-            if clients.is_some() {
-                let check = &states[0].target.spec.check;
-                self.max_count_age =
-                    self.max_count_age.max(check.interval + check.timeout + COUNT_PUBLISH_DELAY);
-            } else {
-                // A node that is down may never report a count again.
-                is_uncounted |= states.iter().any(|state| {
-                    state.effective_verdict != Verdict::Down
-                        || now < state.health.status.since + DOWN_GRACE_PERIOD
-                });
-            }
-        }
-        if let Some(node_clients) = node_clients {
-            let highest = self.clients.entry(MachineId::new(cluster, node)).or_default();
-            *highest = node_clients.max(*highest);
-        }
-        if is_uncounted {
-            self.uncounted.push(format!("{}/{}", cluster.key, node.key));
-        }
+        Some(OverrideKind::Up) | None => true,
     }
+}
+
+/// Returns whether other nameservers of the fleet may lack the node's override.
+fn may_be_served_by_peers(
+    DrainInputs { snapshot, pending_servers, .. }: DrainInputs<'_>,
+    (id, index): NodeIndex,
+) -> bool {
+    let effective = snapshot.pools[id].overrides.get(index).and_then(Option::as_ref);
+    let is_in_fleet = !snapshot.quorum.name.is_empty();
+    effective
+        .and_then(|effective| effective.runtime.as_ref())
+        .is_some_and(|runtime| is_in_fleet && runtime.stamp.is_none() || !pending_servers(runtime).is_empty())
 }
 
 /// Returns when the most recent runtime drain of a cluster's nodes started.

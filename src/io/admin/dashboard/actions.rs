@@ -39,18 +39,35 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Html {
 
 /// `name` is a cluster or a site, and `parts` are the clusters that it selects.
 pub(super) fn render_cluster_actions(data: &DashboardData, name: &str, parts: &[&ClusterStatus]) -> Html {
+    let mut nodes = data.status.clusters.iter().flat_map(|cluster| &cluster.nodes);
+    let has_namesake = nodes.any(|node| *node.node == *name);
+    let target = if has_namesake { &format!("{name}/*") } else { name };
+
     let can_drain = parts.iter().any(|part| is_drainable(part.state));
     let awaits_failback = parts.iter().any(|part| part.held_back_s.is_some());
-    render_target_actions(data, name, can_drain, awaits_failback)
+    let has_active_override = find_override(data, name).is_some_and(|entry| entry.begins_in_s.is_none());
+    html! {
+        (render_target_actions(data, can_drain.then_some(target), find_override(data, name)))
+        @if data.has_operate_token && awaits_failback && !has_active_override {
+            (render_link(OverrideAction::Clear, "Fail back", name, None))
+        }
+    }
 }
 
+/// Drain covers the node in all roles of its site. Clear ends the override of the machine, or else of this role.
 pub(super) fn render_node_actions(data: &DashboardData, cluster: &ClusterStatus, node: &NodeStatus) -> Html {
-    render_target_actions(
-        data,
-        &format!("{}/{}", cluster.cluster, node.node),
-        is_drainable(node.state),
-        false,
-    )
+    let parts = data.status.clusters.iter().filter(|part| part.site == cluster.site);
+    let mut roles = parts.flat_map(|part| &part.nodes).filter(|role| role.machine == node.machine);
+    let can_drain = roles.any(|role| is_drainable(role.state));
+
+    let [machine, role] = [&cluster.site, &cluster.cluster].map(|key| format!("{key}/{}", node.node));
+    let entry = find_override(data, &machine).or_else(|| find_override(data, &role));
+    render_target_actions(data, can_drain.then_some(&machine), entry)
+}
+
+/// Active overrides are listed before scheduled ones.
+fn find_override<'d>(data: &'d DashboardData, target: &str) -> Option<&'d OverrideStatus> {
+    data.status.overrides.iter().find(|entry| entry.target == target)
 }
 
 fn is_drainable(state: DisplayState) -> bool {
@@ -63,16 +80,15 @@ pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStat
     html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
 }
 
-/// Renders the links that drain `target`, clear its override, and return its clients after a failure.
-fn render_target_actions(data: &DashboardData, target: &str, can_drain: bool, awaits_failback: bool) -> Html {
-    // Active overrides are listed before scheduled ones.
-    let entry = data.status.overrides.iter().find(|entry| entry.target == target);
-    let has_active_override = entry.is_some_and(|entry| entry.begins_in_s.is_none());
+fn render_target_actions(
+    data: &DashboardData,
+    drain_target: Option<&str>,
+    entry: Option<&OverrideStatus>,
+) -> Html {
     html! {
         @if data.has_operate_token {
-            @if can_drain { (render_link(OverrideAction::Drain, "Drain", target, None)) }
+            @if let Some(target) = drain_target { (render_link(OverrideAction::Drain, "Drain", target, None)) }
             @if let Some(entry) = entry { (render_override_actions(data, entry)) }
-            @if awaits_failback && !has_active_override { (render_link(OverrideAction::Clear, "Fail back", target, None)) }
         }
     }
 }

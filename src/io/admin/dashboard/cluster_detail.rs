@@ -9,19 +9,19 @@ use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
     render_share, render_shed_destinations,
 };
-use super::{DashboardData, actions, events, graphs, nodes, overrides, problems};
+use super::{DashboardData, actions, events, graphs, machines, nodes, overrides, problems};
 use steerdns_core::observability::shares::format_destination_shares;
 use steerdns_core::observability::status::ClusterStatus;
 
 /// The maximum number of clusters that are named as sources of a cluster's additional traffic.
 const MAX_NAMED_SOURCES: usize = 10;
 
-/// Lists the parts if `name` is a site with several roles, and an error if there is no cluster `name`, which
+/// Lists the parts and machines if `name` is a site with several roles, and an error if there is no cluster `name`, which
 /// happens when a reload removes it.
 pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
     let summary = &data.status.account;
     let parts: Vec<&ClusterStatus> =
-        data.status.clusters.iter().filter(|cluster| cluster.site_key() == name).collect();
+        data.status.clusters.iter().filter(|cluster| *cluster.site == *name).collect();
     html! {
         nav.trail #trail aria-label="Breadcrumb" {
             a href=(data.params.cluster_url("")) { "← Overview" }
@@ -41,7 +41,7 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
             (graphs::render_graphs(data, Some(cluster)))
             div.pair #activity {
                 section #events { (events::render_events(data, Some(cluster))) }
-                section #overrides { (overrides::render_overrides(data, Some(cluster))) }
+                section #overrides { (overrides::render_overrides(data, &[cluster])) }
             }
         } @else if !parts.is_empty() {
             section #wrong {
@@ -49,10 +49,12 @@ pub(super) fn render_cluster_detail(data: &DashboardData, name: &str) -> Html {
                     h2 { "Cluster " (name) }
                     div.actions { (actions::render_cluster_actions(data, name, &parts)) }
                 }
-                p.small { "Select a role to see its nodes, graphs and events." }
+                p.small { "Select a role to see its health checks, graphs and events." }
                 @let rows = Vec::from_iter(parts.iter().map(|&part| ClusterRow::new(&part.cluster, vec![part])));
                 (render_cluster_table(data, &rows))
             }
+            section #nodes { (machines::render_machines(data, &parts)) }
+            section #overrides { (overrides::render_overrides(data, &parts)) }
         } @else {
             section #wrong {
                 h2 { "Cluster not found" }

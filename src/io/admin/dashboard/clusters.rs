@@ -20,6 +20,7 @@ use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 use steerdns_core::topology::geo::cities::all_cities;
 use steerdns_core::topology::geo::location::GeoPoint;
+use steerdns_core::topology::machines::MachineId;
 
 /// The number of clusters on one page.
 const CLUSTERS_PER_PAGE: usize = 25;
@@ -54,24 +55,17 @@ impl<'s> ClusterRow<'s> {
         let mut sites: Vec<Vec<&ClusterStatus>> = Vec::new();
         let mut indexes: HashMap<&str, usize> = HashMap::new();
         for cluster in &status.clusters {
-            let index = *indexes.entry(cluster.site_key()).or_insert(sites.len());
+            let index = *indexes.entry(&cluster.site).or_insert(sites.len());
             if index == sites.len() {
                 sites.push(Vec::new());
             }
             sites[index].push(cluster);
         }
-        sites.into_iter().map(|parts| ClusterRow::new(parts[0].site_key(), parts)).collect()
+        sites.into_iter().map(|parts| ClusterRow::new(&parts[0].site, parts)).collect()
     }
 
-    /// Counts each machine once. Returns those that are in rotation for any role, and the total.
     pub(super) fn count_machines(&self) -> (usize, usize) {
-        let mut in_rotation: HashSet<&str> = HashSet::new();
-        let mut all: HashSet<&str> = HashSet::new();
-        for part in &self.parts {
-            in_rotation.extend(part.nodes_in_rotation().map(|node| &*node.node));
-            all.extend(part.nodes.iter().map(|node| &*node.node));
-        }
-        (in_rotation.len(), all.len())
+        count_machines(self.parts.iter().copied())
     }
 
     /// Returns the share of traffic that the parts which are out of rotation had before.
@@ -128,6 +122,17 @@ impl<'s> ClusterRow<'s> {
         }
         is_named || !self.found_nodes.is_empty()
     }
+}
+
+/// Returns how many machines are in rotation for any role, and the total.
+pub(super) fn count_machines<'s>(clusters: impl Iterator<Item = &'s ClusterStatus>) -> (usize, usize) {
+    let mut in_rotation: HashSet<&MachineId> = HashSet::new();
+    let mut all: HashSet<&MachineId> = HashSet::new();
+    for cluster in clusters {
+        in_rotation.extend(cluster.nodes_in_rotation().map(|node| &node.machine));
+        all.extend(cluster.nodes.iter().map(|node| &node.machine));
+    }
+    (in_rotation.len(), all.len())
 }
 
 /// A cluster has only coordinates, even if its configuration names a city.

@@ -34,6 +34,7 @@ mod format;
 mod graphs;
 mod health;
 mod list;
+mod machines;
 mod map;
 mod nodes;
 mod overrides;
@@ -174,7 +175,7 @@ fn render_overview(data: &DashboardData) -> Html {
         div.pair #activity {
             section #events { (events::render_events(data, None)) }
             div.stack {
-                section #overrides { (overrides::render_overrides(data, None)) }
+                section #overrides { (overrides::render_overrides(data, &[])) }
                 section #drill { (drill::render_drill(data.drill.as_ref())) }
                 @if let Some(players) = status.players.as_ref().filter(|players| !players.is_empty()) {
                     section #players { (players::render_players(players)) }

@@ -17,7 +17,7 @@ use steerdns_core::observability::full_nodes::FULL_NODE_NOTICE;
 use steerdns_core::observability::status::{ClusterStatus, NodeStatus, TargetStatus};
 
 /// The number of nodes on one page.
-const NODES_PER_PAGE: usize = 50;
+pub(super) const NODES_PER_PAGE: usize = 50;
 pub(super) const HOLD_DOWN_NOTICE: &str = "responds again, but is in hold-down after flapping";
 
 /// A node with everything that the dashboard shows about it.

@@ -11,12 +11,12 @@ use steerdns_core::observability::status::{ClusterStatus, OverrideStatus};
 /// The number of overrides on one page.
 const OVERRIDES_PER_PAGE: usize = 10;
 
-/// Renders one page of the runtime overrides: all of them, or those that apply to nodes of `cluster`.
-pub(super) fn render_overrides(data: &DashboardData, cluster: Option<&ClusterStatus>) -> Html {
+/// Renders one page of the runtime overrides that apply to nodes of `clusters`, or of all if that is empty.
+pub(super) fn render_overrides(data: &DashboardData, clusters: &[&ClusterStatus]) -> Html {
     let mut entries: Vec<&OverrideStatus> = data.status.overrides.iter().collect();
-    if let Some(cluster) = cluster {
-        let prefix = format!("{}/", cluster.cluster);
-        entries.retain(|entry| entry.nodes.iter().any(|node| node.starts_with(&prefix)));
+    if !clusters.is_empty() {
+        let is_listed = |key: &str| clusters.iter().any(|cluster| *cluster.cluster == *key);
+        entries.retain(|entry| entry.nodes.iter().any(|node| node.split('/').next().is_some_and(is_listed)));
     }
     let page = ListPage::new(&entries, &data.params, "overrides", OVERRIDES_PER_PAGE);
     let controls = page.items.iter().map(|entry| actions::render_override_actions(data, entry));

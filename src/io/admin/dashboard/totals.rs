@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Html, html};
 
 use super::DashboardData;
-use super::clusters::ClusterRow;
+use super::clusters::{ClusterRow, count_machines};
 use super::fleet::describe_faulty_nameservers;
 use super::format::{format_duration, format_number};
 use super::health::HealthCategory;
@@ -33,14 +33,8 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
         }
     };
 
-    let mut sites_in_rotation = 0;
-    let mut nodes = 0;
-    let mut nodes_in_rotation = 0;
-    for (in_rotation, total) in sites.iter().map(ClusterRow::count_machines) {
-        sites_in_rotation += usize::from(in_rotation > 0);
-        nodes += total;
-        nodes_in_rotation += in_rotation;
-    }
+    let sites_in_rotation = sites.iter().filter(|site| site.count_machines().0 > 0).count();
+    let (nodes_in_rotation, nodes) = count_machines(status.clusters.iter());
     let window = status.recent_queries;
 
     html! {

@@ -45,7 +45,7 @@ async fn get_series(
 fn find_series(backend: &SharedBackend, request: &SeriesRequest) -> Result<SeriesView, AdminError> {
     let Some(name) = request.cluster.as_deref() else { return backend.series(request) };
     let mut parts = backend.status().clusters;
-    parts.retain(|cluster| cluster.site_key() == name && *cluster.cluster != *name);
+    parts.retain(|cluster| *cluster.site == *name && *cluster.cluster != *name);
     if parts.is_empty() {
         return backend.series(request);
     }

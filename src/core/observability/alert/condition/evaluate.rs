@@ -1,6 +1,6 @@
 //! Derives the active alert conditions from the current state, never from past events.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,7 @@ use crate::observability::alert::text::outage::{
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{CheckId, ClusterId, Inventory, IpFamily};
+use crate::topology::machines::count_machines;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseBuildDate {
@@ -633,21 +634,14 @@ fn describe_probe(spec: &ProbeSpec) -> String {
 
 /// The result is indexed by cluster ID.
 pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
-    let mut machines_by_site: HashMap<&str, HashSet<&str>> = HashMap::new();
-    for cluster in &inventory.clusters {
-        if let Some(site) = cluster.part_of.as_deref() {
-            machines_by_site.entry(site).or_default().extend(cluster.nodes.iter().map(|node| &*node.key));
-        }
-    }
-
+    let mut machines_by_site: HashMap<&str, usize> = HashMap::new();
     let mut regions: HashMap<&str, (usize, usize)> = HashMap::new();
-    let mut counted_sites = HashSet::new();
-    for cluster in &inventory.clusters {
-        let Some(region) = cluster.region.as_deref() else { continue };
-        let (sites, machines) = regions.entry(region).or_default();
-        let site: &str = cluster.site_key();
-        if counted_sites.insert(site) {
-            let count = machines_by_site.get(site).map_or(cluster.nodes.len(), HashSet::len);
+    for parts in inventory.sites() {
+        let count =
+            count_machines(parts.iter().flat_map(|part| part.nodes.iter().map(move |node| (*part, node))));
+        machines_by_site.insert(parts[0].site_key(), count);
+        if let Some(region) = parts[0].region.as_deref() {
+            let (sites, machines) = regions.entry(region).or_default();
             // A cluster that has not registered any dynamic address yet cannot fail.
             *sites += usize::from(count > 0);
             *machines += count;
@@ -656,8 +650,7 @@ pub(super) fn describe_clusters(inventory: &Inventory) -> Vec<AffectedCluster> {
 
     let mut described = Vec::new();
     for cluster in &inventory.clusters {
-        let site =
-            cluster.part_of.clone().map(|key| AffectedSite { nodes: machines_by_site[&*key].len(), key });
+        let site = cluster.part_of.clone().map(|key| AffectedSite { nodes: machines_by_site[&*key], key });
         let region = cluster.region.clone().map(|key| {
             let (clusters, nodes) = regions[&*key];
             AffectedRegion { key, clusters, nodes }

@@ -56,7 +56,7 @@ pub(in crate::admin::dashboard) fn is_override_of(
         return owners.any(|target| node.is_none_or(|node| *target.node == *node));
     }
     let matches = |node: Option<&str>| {
-        let names = [&*cluster.cluster, cluster.site_key()];
+        let names = [&*cluster.cluster, &*cluster.site];
         names.into_iter().any(|name| selector.matches_names(name, cluster.region.as_deref(), node))
     };
     matches(node)

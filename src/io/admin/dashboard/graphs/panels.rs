@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::chart::{ChartLayer, ChartQuantity, ChartShape, ChartSpec, ChartThreshold};
 use crate::admin::dashboard::DashboardData;
 use crate::admin::dashboard::map::assign_hues;
-use steerdns_core::observability::alert::display_state::DisplayState;
+use steerdns_core::observability::series::sampler::count_healthy_machines;
 use steerdns_core::observability::series::view::{ClusterSeries, RcodeSeries, SeriesView};
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 
@@ -166,25 +166,14 @@ fn build_nodes_chart<'c>(
     total: &[Option<u32>],
     clusters: impl IntoIterator<Item = &'c ClusterStatus>,
 ) -> ChartSpec {
-    let current = Some(count_healthy_machines(clusters) as f64);
+    let nodes = clusters.into_iter().flat_map(|cluster| &cluster.nodes);
+    let current =
+        Some(count_healthy_machines(nodes.map(|node| (node.machine.clone(), node.state))).healthy.into());
     let layers = vec![
         ChartLayer { current, ..new_layer("healthy", "graph-good", ChartShape::Area, healthy) },
         new_layer("total", "graph-ink", ChartShape::Line, total),
     ];
     ChartSpec { quantity: ChartQuantity::NodeCount, ..new_chart("graph-nodes", "Healthy nodes", layers) }
-}
-
-/// As in the recorded series, a machine counts once, and only if it is healthy in every role that a service uses.
-fn count_healthy_machines<'c>(clusters: impl IntoIterator<Item = &'c ClusterStatus>) -> usize {
-    let mut machines: HashMap<(&str, &str), bool> = HashMap::new();
-    for cluster in clusters {
-        for node in cluster.nodes.iter().filter(|node| node.state != DisplayState::Unused) {
-            let is_healthy =
-                matches!(node.state, DisplayState::Up | DisplayState::HeldUp | DisplayState::Suspect);
-            *machines.entry((cluster.site_key(), &*node.node)).or_insert(true) &= is_healthy;
-        }
-    }
-    machines.into_values().filter(|is_healthy| *is_healthy).count()
 }
 
 fn build_latency_chart(probe_ms: &[Option<f32>]) -> ChartSpec {
