@@ -14,8 +14,8 @@ use crate::topology::machines::MachineId;
 
 /// The longest time that a client count takes from its probe into a snapshot.
 const COUNT_PUBLISH_DELAY: Duration = Duration::from_secs(1);
-/// How late a traffic reading may be, for example because a peer relays it.
-const MAX_TRAFFIC_DELAY: Duration = Duration::from_secs(15);
+/// How late a traffic reading may be. A counter that is rarely updated gives one every 20 seconds.
+const MAX_TRAFFIC_DELAY: Duration = Duration::from_secs(25);
 /// How long a node without a reading must be down before its clients are assumed to be gone. A busy node
 /// can fail its health check for a few seconds and keep all of them.
 const DOWN_GRACE_PERIOD: Duration = Duration::from_secs(30);
