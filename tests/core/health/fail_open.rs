@@ -140,8 +140,9 @@ fn large_dead_site_loses_its_clients_only_if_the_stream_has_stopped_elsewhere() 
 
 #[test]
 fn last_cluster_to_fail_gets_no_clients_only_if_it_is_failing_with_the_others() {
-    for (pause_secs, last_failures, expected) in
-        [(0, 1, &SINGAPORE[..]), (0, 0, &["192.0.2.31"]), (10, 1, &["192.0.2.31"])]
+    // When the last cluster becomes suspect, in seconds relative to the failure of the others.
+    for (suspect_at, expected) in
+        [(Some(-1), &SINGAPORE[..]), (Some(0), &["192.0.2.31"]), (None, &["192.0.2.31"])]
     {
         let mut files = config_files(&format!(
             "{CLUSTERS}[cluster.gru]\nplace = 'gru'\ncheck = 'edge'\nnode.gru-1 = ['192.0.2.31']"
@@ -153,13 +154,18 @@ fn last_cluster_to_fail_gets_no_clients_only_if_it_is_failing_with_the_others() 
         let mut sim = SimServer::start(&files).unwrap();
         sim.bring_all_up();
 
-        fail(&mut sim, "sin", "connect", 3);
-        fail(&mut sim, "fra", "connect", 3);
-        sim.advance(Duration::from_secs(pause_secs));
-        for target in sim.select_targets("gru", None).iter().take(last_failures) {
-            sim.record_failure(target);
+        let last = sim.select_targets("gru", None).remove(0);
+        for second in [-1, 0] {
+            sim.advance(Duration::from_secs(1));
+            if second == 0 {
+                fail(&mut sim, "sin", "connect", 3);
+                fail(&mut sim, "fra", "connect", 3);
+            }
+            if suspect_at == Some(second) {
+                sim.record_failure(&last);
+            }
         }
-        assert_eq!(answer(&sim), expected, "{pause_secs} {last_failures}");
+        assert_eq!(answer(&sim), expected, "{suspect_at:?}");
     }
 }
 

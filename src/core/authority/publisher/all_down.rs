@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::Publisher;
 use super::changes::AllDownEvent;
 use crate::authority::plan::{Plan, PoolKind, ServiceGroup};
-use crate::authority::snapshot::{ClusterPools, Snapshot};
+use crate::authority::snapshot::{ClusterPools, Snapshot, TargetState};
 use crate::dns::wire::name::Name;
 use crate::health::check::leaf_checks;
 use crate::health::scheduler::IsolationLevel;
@@ -215,7 +215,7 @@ impl Publisher {
         if groups.contains(&true) { groups } else { Vec::new() }
     }
 
-    /// Returns whether several of a group's clusters have just gone down, and all nodes of the others are suspect. Nodes
+    /// Returns whether several of a group's clusters have just gone down, and all nodes of the others failed with them. Nodes
     /// that fail together are detected one by one, and the last would get all clients for a TTL.
     fn is_failing_as_a_whole(&self, index: usize, now: Instant) -> bool {
         let plan = &*self.plan;
@@ -241,18 +241,33 @@ impl Publisher {
                 && verdicts.peek().is_some()
                 && verdicts.all(|verdict| matches!(verdict, Verdict::Suspect { .. }))
         };
-        let has_just_failed = |id: &&ClusterId| {
-            let checks = check_of(id).map(|check| leaf_checks(&plan.checks, check)).unwrap_or_default();
-            self.pools[**id].targets.iter().any(|state| {
+        let targets = |id: &ClusterId| {
+            let checks = check_of(id).map_or_default(|check| leaf_checks(&plan.checks, check));
+            self.pools[*id].targets.iter().filter(move |state| checks.contains(&state.target.check))
+        };
+        let recent_failure = |id: &ClusterId| {
+            let recent = targets(id).filter(|state| {
                 let check = &state.target.spec.check;
-                checks.contains(&state.target.check)
-                    && state.effective_verdict == Verdict::Down
+                state.effective_verdict == Verdict::Down
                     && now < state.health.status.since + check.interval + check.timeout
-            })
+            });
+            recent.map(|state| state.health.status.since).min()
         };
 
-        group.candidates.iter().all(|id| is_down(&id) || is_suspect(id))
-            && group.candidates.iter().filter(is_down).filter(has_just_failed).count() >= 2
+        let failures: Vec<Instant> =
+            group.candidates.iter().filter(is_down).filter_map(recent_failure).collect();
+        let Some(first_failure) = failures.iter().min().filter(|_| failures.len() >= 2) else { return false };
+
+        // A node that became suspect later may only be slow, for example under the clients of the others.
+        let has_failed_with_them = |state: &TargetState| {
+            let check = &state.target.spec.check;
+            !matches!(state.effective_verdict, Verdict::Suspect { .. })
+                || state.health.status.since + check.timeout <= *first_failure + check.interval
+        };
+        group
+            .candidates
+            .iter()
+            .all(|id| is_down(&id) || is_suspect(id) && targets(id).all(has_failed_with_them))
     }
 }
 
