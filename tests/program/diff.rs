@@ -516,6 +516,35 @@ fn renamed_region_breaks_no_guarantee_but_a_larger_one_does() {
     assert!(report.contains("with region:apac down, 100.0% of clients"), "{report}");
 }
 
+#[test]
+fn review_compares_the_same_machines_and_their_total_excess_in_any_unit() {
+    let write_sites = |keys: &str, counts: [u8; 3]| {
+        let mut text = "check.web.kind = 'http'\n[policy.p]\n".to_owned();
+        for (site, (name, count)) in ["sin", "fra", "iad"].into_iter().zip(counts).enumerate() {
+            text += &format!("[cluster.{name}]\nplace = '{name}'\n{}\n", keys.replace("SITE", name));
+            text.extend((1..=count).map(|number| format!("node.n{number} = ['192.0.{site}.{number}']\n")));
+        }
+        text
+    };
+    let viewers = "capacity_per_node = 2000";
+    let links = "capacity_per_node = '10 Gbit/s'";
+    let balanced = write_sites(viewers, [4; 3])
+        .replace("kind = 'http'", "kind = 'http'\ncheck.web.load.json = '/viewers'");
+
+    let repo = platform_repo(&write_sites(viewers, [4; 3]));
+    for (clusters, passes) in [
+        (write_sites(&format!("{viewers}\nregion = 'around-SITE'"), [4; 3]), true),
+        (balanced, true),
+        (write_sites(links, [4; 3]), true),
+        (write_sites(links, [2, 4, 4]), false),
+        (write_sites("capacity_per_node = 1000", [4; 3]), false),
+    ] {
+        fs::write(repo.path().join(CLUSTERS_FILE), &clusters).unwrap();
+        let output = run_diff(repo.path(), &["--fail-if-broken"]);
+        assert_eq!(output.status.success(), passes, "{clusters}{}", stdout_text(&output));
+    }
+}
+
 /// Flags that gate a pull request.
 const GATE_FLAGS: [&str; 3] = ["--fail-if-moved", "5%", "--fail-if-broken"];
 

@@ -111,6 +111,7 @@ pub(crate) fn exec_check(args: &[&str]) -> CheckKind {
     CheckKind::Exec(ExecCheck {
         command: args.iter().map(|arg| (*arg).to_owned()).collect(),
         load_label: "load".into(),
+        has_load_key: false,
         unknown_is_failure: false,
         expected_statuses: Vec::new(),
     })

@@ -10,16 +10,21 @@ use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::topology::cluster::{Cluster, Inventory, OverrideKind};
 use steerdns_core::topology::succession::ClusterSuccession;
 
-/// An overload that the old version had too is reported if it grows by more than this factor. Otherwise a platform
-/// without spare capacity would either pass every review, or fail each one that moves a few clients.
+/// An overload that the old version had too is reported if the load above capacity grows by more than this factor. Otherwise a
+/// platform without spare capacity would either pass every review, or fail each one that moves a few clients.
 const OVERLOAD_GROWTH_MAX: f64 = 1.25;
+/// The fraction of the overloaded clusters' load by which a small excess may grow in addition.
+const OVERLOAD_TOLERANCE: f64 = 0.02;
+
+/// The site and the roles of a machine.
+type MachineKind<'i> = (&'i str, Vec<Option<&'i str>>);
 
 /// Returns a message for each failure that leaves more clients without a healthy node, and for each new overload.
 pub(super) fn find_worse_failures(
     (old_inventory, old_simulator): (&Inventory, &FailureSimulator<'_>),
     (new_inventory, new_simulator): (&Inventory, &FailureSimulator<'_>),
 ) -> Vec<String> {
-    let old = OldFailures::new(old_inventory, old_simulator, OldKeys::new(old_inventory, new_inventory));
+    let old = OldFailures::new(old_inventory, old_simulator, new_inventory);
     let new_failures = new_simulator.simulate_each(list_failures(new_inventory));
     let mut messages = describe_unanswered(&new_failures, &old);
 
@@ -27,16 +32,11 @@ pub(super) fn find_worse_failures(
     if healthy.clusters.iter().any(ClusterLoadImpact::exceeds_capacity) {
         let before = old_simulator.compute_impact(&[]);
         let overloads = healthy.clusters.iter().filter(|load| load.exceeds_capacity());
-        messages.extend(describe_overloads("all nodes up", overloads, Some(&before), &old.keys));
+        messages.extend(describe_overloads("all nodes up", &healthy, overloads, &[before], &old));
     }
 
     // Node failures have a budget of their own, so that they do not displace the failures of clusters and regions.
-    let node_failures = select_node_failures(
-        &new_failures,
-        &old_inventory.merge_parts(),
-        &new_inventory.merge_parts(),
-        &old.keys,
-    );
+    let node_failures = select_node_failures(&new_failures, &old);
     let mut site_failures = new_failures;
     site_failures.retain(|failure| cluster_of_node(&failure.target).is_none());
     for failures in [site_failures, node_failures] {
@@ -48,6 +48,8 @@ pub(super) fn find_worse_failures(
 /// The failures of the old version, looked up by a target of the new one. Few are needed, so they are simulated on demand.
 struct OldFailures<'s> {
     simulator: &'s FailureSimulator<'s>,
+    inventory: &'s Inventory,
+    new_inventory: &'s Inventory,
     keys: OldKeys,
     /// By [`group_key`].
     groups: HashMap<String, FailureGroup>,
@@ -61,12 +63,22 @@ struct FailureGroup {
 }
 
 impl<'s> OldFailures<'s> {
-    fn new(inventory: &Inventory, simulator: &'s FailureSimulator<'s>, keys: OldKeys) -> OldFailures<'s> {
+    fn new(
+        inventory: &'s Inventory,
+        simulator: &'s FailureSimulator<'s>,
+        new_inventory: &'s Inventory,
+    ) -> OldFailures<'s> {
         let mut groups: HashMap<String, FailureGroup> = HashMap::new();
         for target in list_failures(inventory) {
             groups.entry(group_key(&target.to_string()).to_owned()).or_default().targets.push(target);
         }
-        OldFailures { simulator, keys, groups }
+        OldFailures {
+            simulator,
+            inventory,
+            new_inventory,
+            keys: OldKeys::new(inventory, new_inventory),
+            groups,
+        }
     }
 
     fn find_same(&self, target: &NodeSelector) -> Option<&SimulatedFailure> {
@@ -74,9 +86,36 @@ impl<'s> OldFailures<'s> {
         self.simulate_group(&old_target)?.iter().find(|failure| failure.target.to_string() == old_target)
     }
 
-    /// Returns the worst node failure in the same cluster, or `None` unless `target` is a single node.
-    fn find_worst_node(&self, target: &NodeSelector) -> Option<&SimulatedFailure> {
-        find_worst_nodes(self.simulate_group(&self.keys.target(target))?).into_values().next()
+    /// Returns the worst node failure of each kind in the same site, or none unless `target` is a single node.
+    fn find_worst_nodes(&self, target: &NodeSelector) -> Vec<&SimulatedFailure> {
+        let failures = self.simulate_group(&self.keys.target(target)).unwrap_or_default();
+        find_worst_nodes(failures, self.inventory).into_values().collect()
+    }
+
+    /// Returns the old clusters that are now the region `target`, if none of them had a region.
+    fn find_newly_labeled(&self, target: &NodeSelector) -> Option<Vec<NodeSelector>> {
+        let NodeSelector::Region(_) = target else { return None };
+        let members = self.new_inventory.clusters.iter().filter(|cluster| target.matches_cluster(cluster));
+        let sites: BTreeSet<&str> = members.map(|cluster| self.keys.site(cluster.site_key())).collect();
+
+        let clusters = sites.into_iter().flat_map(|site| self.inventory.find_named(site));
+        clusters
+            .map(|cluster| NodeSelector::parse(&cluster.key).ok().filter(|_| cluster.region.is_none()))
+            .collect()
+    }
+
+    /// Simulates what `target` is compared with. A node is here as the worst of its kind, which may have been another before.
+    fn compute_counterparts(&self, target: &NodeSelector) -> Vec<ImpactReport> {
+        let failures = self.find_same(target).into_iter().chain(self.find_worst_nodes(target));
+        let mut kills: Vec<Vec<NodeSelector>> = Vec::new();
+        for kill in
+            failures.map(|failure| vec![failure.target.clone()]).chain(self.find_newly_labeled(target))
+        {
+            if !kills.contains(&kill) {
+                kills.push(kill);
+            }
+        }
+        kills.iter().map(|kill| self.simulator.compute_impact(kill)).collect()
     }
 
     fn simulate_group(&self, old_target: &str) -> Option<&[SimulatedFailure]> {
@@ -95,8 +134,13 @@ fn describe_unanswered(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> 
     let mut messages = Vec::new();
     for SimulatedFailure { target, sums } in failures.iter().filter(|failure| failure.sums.unanswered > 0.0) {
         // A node that the old version lacks is compared with the worst node of its cluster.
-        let old_failure = old.find_same(target).or_else(|| old.find_worst_node(target));
-        let previous = old_failure.map_or(0.0, |old| old.sums.unanswered);
+        let previous = match (old.find_same(target), old.find_newly_labeled(target)) {
+            (Some(same), _) => same.sums.unanswered,
+            (None, Some(kill)) => old.simulator.compute_impact(&kill).unanswered,
+            (None, None) => {
+                old.find_worst_nodes(target).iter().map(|old| old.sums.unanswered).fold(0.0, f64::max)
+            }
+        };
         if sums.unanswered > previous + ROUNDING_TOLERANCE {
             messages.push(format!(
                 "with {target} down, {:.1}% of clients of the worst-affected service get no healthy node \
@@ -109,17 +153,14 @@ fn describe_unanswered(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> 
     messages
 }
 
-/// Returns the worst node failure of each site that is neither new nor has [gained nodes](has_gained_nodes).
-fn select_node_failures(
-    failures: &[SimulatedFailure],
-    old_sites: &Inventory,
-    new_sites: &Inventory,
-    old_keys: &OldKeys,
-) -> Vec<SimulatedFailure> {
+/// Returns the worst node failures of each site that is neither new nor has [gained nodes](has_gained_nodes).
+fn select_node_failures(failures: &[SimulatedFailure], old: &OldFailures<'_>) -> Vec<SimulatedFailure> {
+    let [old_sites, new_sites] = [old.inventory, old.new_inventory].map(Inventory::merge_parts);
+
     let mut selected = Vec::new();
-    for (key, failure) in find_worst_nodes(failures) {
-        if let Some(old) = find_cluster(old_sites, old_keys.site(key))
-            && let Some(new) = find_cluster(new_sites, key)
+    for ((key, _), failure) in find_worst_nodes(failures, old.new_inventory) {
+        if let Some(old) = find_cluster(&old_sites, old.keys.site(key))
+            && let Some(new) = find_cluster(&new_sites, key)
             && !has_gained_nodes(old, new)
         {
             selected.push(failure.clone());
@@ -143,27 +184,32 @@ fn describe_failure_overloads(
             continue;
         }
 
-        // A node is here as the worst of its cluster, which may have been another node before.
-        let old_failure = old.find_worst_node(&killed).or_else(|| old.find_same(&killed));
-        let before =
-            old_failure.map(|failure| old.simulator.compute_impact(std::slice::from_ref(&failure.target)));
-        let situation = format!("{killed} down");
+        let before = old.compute_counterparts(&killed);
         messages.extend(describe_overloads(
-            &situation,
+            &format!("{killed} down"),
+            &impact,
             impact.overloaded_clusters(),
-            before.as_ref(),
-            &old.keys,
+            &before,
+            old,
         ));
     }
     messages
 }
 
-/// Returns the node failure that causes the highest overload, by cluster key.
-fn find_worst_nodes(failures: &[SimulatedFailure]) -> BTreeMap<&str, &SimulatedFailure> {
-    let mut worst_nodes: BTreeMap<&str, &SimulatedFailure> = BTreeMap::new();
+/// Returns the node failure of each kind that causes the highest overload.
+fn find_worst_nodes<'f>(
+    failures: &'f [SimulatedFailure],
+    inventory: &'f Inventory,
+) -> BTreeMap<MachineKind<'f>, &'f SimulatedFailure> {
+    let sites: HashMap<&str, Vec<&Cluster>> =
+        inventory.sites().into_iter().map(|parts| (&**parts[0].site_key(), parts)).collect();
+
+    let mut worst_nodes: BTreeMap<MachineKind<'f>, &SimulatedFailure> = BTreeMap::new();
     for failure in failures {
         let Some(key) = cluster_of_node(&failure.target) else { continue };
-        let worst = worst_nodes.entry(key).or_insert(failure);
+        let parts = sites.get(key).into_iter().flatten().filter(|part| failure.target.matches_cluster(part));
+        let worst =
+            worst_nodes.entry((key, parts.map(|part| part.role.as_deref()).collect())).or_insert(failure);
         let order = failure.sums.overload.total_cmp(&worst.sums.overload);
         if order.then(failure.sums.cmp_severity(&worst.sums)).is_gt() {
             *worst = failure;
@@ -189,25 +235,31 @@ fn count_nodes_in_rotation(cluster: &Cluster) -> usize {
     overrides.filter(|forced| forced.is_none_or(|forced| forced.kind == OverrideKind::Up)).count()
 }
 
-/// Describes the `overloads` that are new or much worse. `before` is the same situation in the old version.
+/// Describes the `overloads` of `impact` in the roles that are worse off than in each situation `before`.
 fn describe_overloads<'i>(
     situation: &str,
+    impact: &ImpactReport,
     overloads: impl Iterator<Item = &'i ClusterLoadImpact>,
-    before: Option<&ImpactReport>,
-    old_keys: &OldKeys,
+    before: &[ImpactReport],
+    old: &OldFailures<'_>,
 ) -> Vec<String> {
     let mut messages = Vec::new();
+    let mut worse_roles = HashMap::new();
     for load in overloads {
-        let old_key = old_keys.cluster(&load.cluster);
-        let old_load = before.and_then(|before| before.clusters.iter().find(|old| old.cluster == old_key));
-        if is_worse(load, old_load, before) {
-            messages.push(format!(
-                "with {situation}, cluster {} is at {} of its capacity (previously {})",
-                load.cluster,
-                format_load(load.full_after),
-                format_load(old_load.and_then(|old| old.full_after)),
-            ));
+        let role = find_cluster(old.new_inventory, &load.cluster).and_then(|cluster| cluster.role.as_deref());
+        if !*worse_roles.entry(role).or_insert_with(|| is_worse(role, impact, before, old)) {
+            continue;
         }
+
+        let old_key = old.keys.cluster(&load.cluster);
+        let old_load =
+            before.first().and_then(|before| before.clusters.iter().find(|old| old.cluster == old_key));
+        messages.push(format!(
+            "with {situation}, cluster {} is at {} of its capacity (previously {})",
+            load.cluster,
+            format_load(load.full_after),
+            format_load(old_load.and_then(|old| old.full_after)),
+        ));
     }
     messages
 }
@@ -216,19 +268,37 @@ fn list_failures(inventory: &Inventory) -> Vec<NodeSelector> {
     FailureDomain::ALL.into_iter().flat_map(|kind| kind.selectors(inventory)).collect()
 }
 
-/// `overload` is compared with the same cluster and failure in the old version, as far as it has them.
+/// Returns whether the clusters with `role` have much more load above their capacity. If no old cluster had that role,
+/// they are compared with all.
 fn is_worse(
-    overload: &ClusterLoadImpact,
-    old: Option<&ClusterLoadImpact>,
-    before: Option<&ImpactReport>,
+    role: Option<&str>,
+    impact: &ImpactReport,
+    before: &[ImpactReport],
+    old: &OldFailures<'_>,
 ) -> bool {
-    match old {
-        Some(old) => {
-            !old.exceeds_capacity()
-                || overload.full_after > old.full_after.map(|load| load * OVERLOAD_GROWTH_MAX)
-        }
-        None => before.is_none_or(|before| !before.has_overload()),
-    }
+    let has_role = |cluster: &Cluster| cluster.role.as_deref() == role;
+    let is_new_role = !old.inventory.clusters.iter().any(has_role);
+    let old_excesses = before
+        .iter()
+        .map(|before| sum_excess(before, old.inventory, |cluster| is_new_role || has_role(cluster)));
+    let previous = old_excesses.map(|(excess, _)| excess).fold(0.0, f64::max);
+
+    let (excess, load) = sum_excess(impact, old.new_inventory, has_role);
+    previous == 0.0 || excess > previous * OVERLOAD_GROWTH_MAX + load * OVERLOAD_TOLERANCE
+}
+
+/// Returns the load above capacity in the selected clusters, and the whole load of those that have any, as shares of all demand.
+fn sum_excess(
+    impact: &ImpactReport,
+    inventory: &Inventory,
+    is_selected: impl Fn(&Cluster) -> bool,
+) -> (f64, f64) {
+    let clusters = inventory.clusters.iter().zip(&impact.clusters);
+    let overloads = clusters.filter(|(cluster, load)| is_selected(cluster) && load.exceeds_capacity());
+    overloads.fold((0.0, 0.0), |(excess, total), (_, load)| {
+        let utilization = load.full_after.unwrap_or(1.0);
+        (excess + load.share_after * (1.0 - 1.0 / utilization), total + load.share_after)
+    })
 }
 
 fn format_load(utilization: Option<f64>) -> String {

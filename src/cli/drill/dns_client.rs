@@ -17,6 +17,9 @@ use steerdns_io::probe::dns::exchange_over_tcp;
 
 /// The response timeout. It is short because the server is on this machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_ALIASES: usize = 4;
+/// The response code for a name outside the server's zones.
+const REFUSED: u16 = 5;
 
 /// A query that simulates one client.
 #[derive(Clone, Debug)]
@@ -24,11 +27,13 @@ pub(crate) struct DrillQuery {
     pub(crate) name: Name,
     /// The client subnet, as the server formatted it.
     pub(crate) client: Option<String>,
-    message: client::OutgoingQuery,
+    rtype: u16,
+    subnet: Option<ClientSubnet>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AddressAnswer {
+    /// Empty if a CNAME leads to another provider.
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) ttl_secs: u32,
 }
@@ -45,8 +50,7 @@ impl DrillQuery {
             }
             None => None,
         };
-        let message = client::OutgoingQuery::new(&name, rtype, subnet.as_ref()).with_drill_option();
-        Some(DrillQuery { name, client, message })
+        Some(DrillQuery { name, client, rtype, subnet })
     }
 }
 
@@ -65,38 +69,60 @@ impl DrillClient {
         DrillClient { server, stream: None, id: 0 }
     }
 
-    /// Retries once on a new connection. Returns `None` if there is no response, or if it has no addresses.
+    /// Retries once on a new connection. Returns `None` if there is no response, or if it leads to no addresses.
     pub(crate) async fn resolve(&mut self, query: &DrillQuery) -> Option<AddressAnswer> {
         // The server may have closed the connection since the last query. The second attempt opens a new one.
         for _ in 0..2 {
-            match timeout(QUERY_TIMEOUT, self.send_query(query)).await {
-                Ok(Ok(answer)) => return answer.filter(|answer| !answer.addresses.is_empty()),
+            match timeout(QUERY_TIMEOUT, self.follow_aliases(query)).await {
+                Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) | Err(_) => self.stream = None,
             }
         }
         None
     }
 
-    /// Returns `None` if the response code is not NOERROR.
-    async fn send_query(&mut self, query: &DrillQuery) -> io::Result<Option<AddressAnswer>> {
+    async fn follow_aliases(&mut self, query: &DrillQuery) -> io::Result<Option<AddressAnswer>> {
+        let mut name = query.name.clone();
+        for _ in 0..=MAX_ALIASES {
+            let mut message =
+                client::OutgoingQuery::new(&name, query.rtype, query.subnet.as_ref()).with_drill_option();
+            let bytes = self.exchange(&mut message).await?;
+            let response = message.parse_response(&bytes);
+            let response = response
+                .map_err(|_| io::Error::other("the response is malformed or does not match the query"))?;
+
+            if response.rcode == REFUSED && name != query.name {
+                return Ok(Some(AddressAnswer { addresses: Vec::new(), ttl_secs: 0 }));
+            }
+            if response.rcode != 0 {
+                break;
+            }
+            if let Some(first) = response.records.first() {
+                let addresses =
+                    response.records.iter().filter_map(|record| parse_address(record.rdata)).collect();
+                return Ok(Some(AddressAnswer { addresses, ttl_secs: first.ttl_secs }));
+            }
+
+            let Some(target) = client::OutgoingQuery::find_alias_target(&bytes) else { break };
+            name = target;
+        }
+        Ok(None)
+    }
+
+    async fn exchange(&mut self, message: &mut client::OutgoingQuery) -> io::Result<Vec<u8>> {
         self.id = self.id.wrapping_add(1);
-        let mut message = query.message.clone();
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => none.insert(connect_from_same_ip(self.server).await?),
         };
-        let bytes = exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await?;
-        let response = message.parse_response(&bytes);
-        let response = response
-            .map_err(|_| io::Error::other("the response is malformed or does not match the query"))?;
-        let address = |rdata: &[u8]| match rdata.len() {
-            4 => rdata.first_chunk::<4>().map(|v4| IpAddr::from(*v4)),
-            _ => rdata.first_chunk::<16>().map(|v6| IpAddr::from(*v6)),
-        };
-        Ok((response.rcode == 0).then(|| AddressAnswer {
-            addresses: response.records.iter().filter_map(|record| address(record.rdata)).collect(),
-            ttl_secs: response.records.first().map_or(0, |record| record.ttl_secs),
-        }))
+        exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await
+    }
+}
+
+fn parse_address(rdata: &[u8]) -> Option<IpAddr> {
+    match rdata.len() {
+        4 => rdata.first_chunk::<4>().map(|v4| IpAddr::from(*v4)),
+        _ => rdata.first_chunk::<16>().map(|v6| IpAddr::from(*v6)),
     }
 }
 

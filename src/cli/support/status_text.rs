@@ -203,6 +203,9 @@ pub(crate) fn cluster_notes(cluster: &ClusterStatus) -> Vec<String> {
     if cluster.lacks_load_reports() {
         notes.push("no load reports".to_owned());
     }
+    if cluster.balancing_off {
+        notes.push("load balancing is off for lack of a capacity".to_owned());
+    }
     notes.extend(cluster.shedding_notice());
     notes.extend(cluster.full_nodes_notice());
     notes.extend(cluster.routing_notices());

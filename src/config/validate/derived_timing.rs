@@ -17,9 +17,10 @@ use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
 use super::services::ResolvedService;
 use crate::clusters::checks::ExplicitTiming;
+use crate::schema::DEFAULT_TTL_SECS;
 use steerdns_core::health::check::{CheckKind, HealthCheck};
 use steerdns_core::health::detection_bound::{DetectionBound, SHORT_TTL_INTERVAL, SHORT_TTL_TIMEOUT};
-use steerdns_core::topology::cluster::Inventory;
+use steerdns_core::topology::cluster::{CheckId, Inventory};
 
 /// The longest derived TTL. A slower check is an error, so that a typo in `interval` cannot silently give a long TTL.
 const DERIVED_TTL_MAX: Duration = Duration::from_secs(20);
@@ -62,25 +63,63 @@ pub(super) fn derive_ttls(
     services: &mut [ResolvedService<'_>],
 ) {
     for service in services {
-        if service.raw.common.ttl_secs.is_some() || service.raw.common.detect_within.is_some() {
+        let health_checks = service.probing_checks(inventory, checks, policies);
+        raise_ttl(config, checks, health_checks, service);
+    }
+}
+
+fn raise_ttl(
+    config: &ParsedConfig,
+    checks: &[Arc<HealthCheck>],
+    ids: impl IntoIterator<Item = CheckId>,
+    service: &mut ResolvedService<'_>,
+) {
+    if service.raw.common.ttl_secs.is_some() || service.raw.common.detect_within.is_some() {
+        return;
+    }
+
+    let default_ttl = Duration::from_secs(DEFAULT_TTL_SECS.into());
+    let limits = DetectionLimits { goal: default_ttl, required: default_ttl };
+    for id in ids {
+        let check = &checks[usize::from(id.0)];
+        let explicit = config.clusters.checks[usize::from(id.0)].explicit_timing;
+        if meets_limit(&fit_timing(check, explicit, limits), default_ttl) {
             continue;
         }
 
-        let default_ttl = service.ttl();
-        let limits = DetectionLimits { goal: default_ttl, required: default_ttl };
-        for id in service.probing_checks(inventory, checks, policies) {
-            let check = &checks[usize::from(id.0)];
-            let explicit = config.clusters.checks[usize::from(id.0)].explicit_timing;
-            if meets_limit(&fit_timing(check, explicit, limits), default_ttl) {
-                continue;
-            }
-
-            let needed = round_up_to_seconds(DetectionBound::worst_case(check).total());
-            if needed <= DERIVED_TTL_MAX {
-                service.ttl_secs = service.ttl_secs.max(needed.as_secs() as u32);
-            }
+        let needed = round_up_to_seconds(DetectionBound::worst_case(check).total());
+        if needed <= DERIVED_TTL_MAX {
+            service.ttl_secs = service.ttl_secs.max(needed.as_secs() as u32);
         }
     }
+}
+
+/// The derived values in the digest that a fleet compares. As in 0.8.0, a slow `load` check raises the TTL there.
+pub(super) struct HashedTiming {
+    pub(super) checks: Vec<Arc<HealthCheck>>,
+    /// By service.
+    pub(super) ttls_secs: Vec<u32>,
+}
+
+/// Call this between [`derive_ttls`] and [`derive_check_timing`]. Returns `None` if the values are those in effect.
+pub(super) fn derive_hashed_timing(
+    config: &ParsedConfig,
+    inventory: &Inventory,
+    checks: &[Arc<HealthCheck>],
+    policies: &PolicyTable<'_>,
+    services: &[ResolvedService<'_>],
+) -> Option<HashedTiming> {
+    let mut raised = services.to_vec();
+    for service in &mut raised {
+        raise_ttl(config, checks, service.load_checks(checks), service);
+    }
+    if raised.iter().zip(services).all(|(raised, service)| raised.ttl_secs == service.ttl_secs) {
+        return None;
+    }
+
+    let mut checks = checks.to_vec();
+    derive_check_timing(config, inventory, &mut checks, policies, &raised);
+    Some(HashedTiming { checks, ttls_secs: raised.iter().map(|service| service.ttl_secs).collect() })
 }
 
 /// Speeds up each check whose default timing is too slow for one of its services. Checks that transfer a
@@ -95,7 +134,9 @@ pub(super) fn derive_check_timing(
     let mut limits_by_check: BTreeMap<usize, DetectionLimits> = BTreeMap::new();
     for service in services.iter().filter(|service| !service.raw.is_exposed) {
         let limits = DetectionLimits::new(service, gossip_delay(config));
-        for id in service.probing_checks(inventory, checks, policies) {
+        for id in
+            service.probing_checks(inventory, checks, policies).into_iter().chain(service.load_checks(checks))
+        {
             let entry = limits_by_check.entry(usize::from(id.0)).or_insert(limits);
             *entry = entry.strictest(limits);
         }

@@ -282,7 +282,7 @@ fn placeholder_node(dynamic: &DynamicZoneConfig) -> Node {
 /// Returns whether a service's health check sends different probes for different DNS names. It does if the
 /// probes carry a host name, such as an HTTP `Host` header, and the check does not set a fixed one.
 fn probes_depend_on_host(service: &Service, checks: &[Arc<HealthCheck>]) -> bool {
-    service.check.into_iter().flat_map(|check| leaf_checks(checks, check)).any(|id| {
+    service.check.into_iter().chain(service.load).flat_map(|check| leaf_checks(checks, check)).any(|id| {
         let kind = &checks[usize::from(id.0)].kind;
         let mut with_host = kind.clone();
         with_host.set_default_host("host");

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::derived_timing::HashedTiming;
 use super::parsed_config::ReferencedFiles;
 use crate::diagnostic::SourceFile;
 use crate::document::canonical::{list_settings, quote_if_needed};
@@ -23,13 +24,24 @@ use steerdns_core::topology::geo::site_country::likely_country;
 pub(super) fn collect_settings(
     files: &ReferencedFiles,
     with_answers: &HashSet<Name>,
+    hashed_timing: Option<HashedTiming>,
     parts: &mut PlanInput,
 ) -> EffectiveSettings {
     let sources = files.toml_sources.iter().map(|(origin, source)| (origin.as_ref(), &**source));
     let mut settings = unvalidated_settings(sources, &files.table_summaries);
+    let hashed = hashed_timing.map(|HashedTiming { checks, ttls_secs }| {
+        let mut parts = PlanInput { checks, ..parts.clone() };
+        for (input, ttl_secs) in parts.zones.iter_mut().flat_map(|zone| &mut zone.services).zip(ttls_secs) {
+            input.service.ttl_secs = ttl_secs;
+        }
+
+        let mut settings = settings.clone();
+        add_derived_defaults(&mut settings, with_answers, &parts);
+        settings
+    });
     add_derived_defaults(&mut settings, with_answers, parts);
 
-    parts.settings.settings_digest = settings.digest();
+    parts.settings.settings_digest = hashed.as_ref().unwrap_or(&settings).digest();
     for check in &mut parts.checks {
         let digest = settings.request_digest(&check.key);
         Arc::make_mut(check).request_digest = digest;
@@ -125,7 +137,7 @@ fn add_derived_defaults(settings: &mut EffectiveSettings, with_answers: &HashSet
         add_derived_ttls(settings, zone);
     }
 
-    // The digest of 0.7.0 has this entry too.
+    // The digest of 0.8.0 has this entry too.
     for service in parts.services().filter(|service| !with_answers.contains(&service.owner)) {
         let clusters = &parts.policies[usize::from(service.policy.0)].clusters;
         if clusters.iter().any(|id| parts.inventory.cluster(*id).has_unequal_weights())

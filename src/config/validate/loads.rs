@@ -1,63 +1,28 @@
-//! Resolves the `load` of services, and verifies that a load without `max` has a capacity to be compared with.
+//! Verifies the `load` of services, and that a load without `max` has a capacity to be compared with.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::checks::add_composite_check;
-use super::ids::KeyIndex;
 use super::parsed_config::ParsedConfig;
 use super::policies::PolicyTable;
-use super::services::{ResolvedService, format_service_name};
+use super::services::ResolvedService;
 use crate::diagnostic::{Diagnostic, has_errors};
-use steerdns_core::health::check::{CompositeCheck, HealthCheck, leaf_checks};
+use steerdns_core::health::check::{HealthCheck, leaf_checks};
 use steerdns_core::topology::cluster::{CheckId, Inventory};
 
-/// Gives each service with `load` a check that runs both, and is up whenever the service's own check is.
-pub(super) fn add_load_checks(
-    key_index: &KeyIndex<'_>,
-    inventory: &Inventory,
-    checks: &mut Vec<Arc<HealthCheck>>,
-    policies: &PolicyTable<'_>,
-    services: &mut [ResolvedService<'_>],
+pub(super) fn check_load_sources(
+    checks: &[Arc<HealthCheck>],
+    services: &[ResolvedService<'_>],
     diagnostics: &mut Vec<Diagnostic>,
 ) {
-    for service in services {
+    for service in services.iter().filter(|service| service.load.is_some()) {
         let Some(key) = &service.raw.load else { continue };
-        let Some(load) = key_index.resolve_check(key, diagnostics) else { continue };
-
-        let clusters = service.clusters(policies).into_iter().map(|id| inventory.cluster(id));
-        let own: BTreeSet<CheckId> = clusters.filter_map(|cluster| service.check.or(cluster.check)).collect();
-        if own.len() > 1 {
-            let name = format_service_name(service.raw);
-            let message = format!(
-                "service {name} needs a `check` for `load`, because its clusters have different ones"
-            );
-            diagnostics
-                .push(Diagnostic::error(key.span.clone(), message).with_hint("set the service's `check`"));
-        } else if !leaf_checks(checks, load).iter().any(|id| checks[usize::from(id.0)].kind.may_report_load())
-        {
+        if !service.load_checks(checks).iter().any(|id| checks[usize::from(id.0)].kind.may_report_load()) {
             let message = format!("health check `{}` does not read a load", key.value);
             let hint = "name an `http` or `https` check that has `load`, a script or an agent";
             diagnostics.push(Diagnostic::error(key.span.clone(), message).with_hint(hint));
-        } else if let Some(&own) = own.first()
-            && own != load
-        {
-            service.check = Some(combine_with_load(own, load, checks));
         }
     }
-}
-
-/// Builds `all` of `own` and of `any` of both.
-fn combine_with_load(own: CheckId, load: CheckId, checks: &mut Vec<Arc<HealthCheck>>) -> CheckId {
-    let key = format!("{}:{}", checks[usize::from(own.0)].key, checks[usize::from(load.0)].key);
-
-    let either = CompositeCheck { min_up: 1, components: vec![load, own], is_for_hostname: false };
-    let either = add_composite_check(checks, &format!("{key}:optional"), either);
-    add_composite_check(
-        checks,
-        &key,
-        CompositeCheck { min_up: 2, components: vec![either, own], is_for_hostname: false },
-    )
 }
 
 /// Reports the checks that read a load without `max`, where the nodes' capacities cannot replace it.
@@ -82,7 +47,8 @@ pub(super) fn check_full_loads(
     for service in services {
         let is_dynamic = config.zones[service.zone_index].steering.dynamic.is_some();
         for id in service.clusters(policies) {
-            probed.extend(service.check.or(inventory.cluster(id).check).map(|check| (check, id, is_dynamic)));
+            let used = service.check.or(inventory.cluster(id).check).into_iter().chain(service.load);
+            probed.extend(used.map(|check| (check, id, is_dynamic)));
         }
     }
 

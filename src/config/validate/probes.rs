@@ -44,13 +44,18 @@ pub(super) fn check_probe_overrides(
     }
 
     // Thousands of services share a few policies and checks, so deduplicate them first.
-    let choices = services.iter().map(|service| (service.policy_index, service.check, service.fallback()));
+    let choices = services
+        .iter()
+        .map(|service| (service.policy_index, service.check, service.load, service.fallback()));
     let mut probed: BTreeMap<ClusterId, BTreeSet<CheckId>> = BTreeMap::new();
-    for (policy, check, fallback) in choices.collect::<HashSet<_>>() {
+    for (policy, check, load, fallback) in choices.collect::<HashSet<_>>() {
         let Some(policy) = policy.map(|index| &policies.all[index].policy) else { continue };
         for id in policy.clusters.iter().copied().chain(fallback) {
             let check = check.or(inventory.cluster(id).check);
-            probed.entry(id).or_default().extend(check.into_iter().flat_map(|id| leaf_checks(checks, id)));
+            probed
+                .entry(id)
+                .or_default()
+                .extend(check.into_iter().chain(load).flat_map(|id| leaf_checks(checks, id)));
         }
     }
 

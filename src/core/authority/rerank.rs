@@ -325,9 +325,13 @@ impl Reranker {
 
         self.open_slots = self.fail_open_lists.list_open_slots(snapshot);
         let mut clusters = Vec::new();
-        for ((cluster, open), availability) in
-            plan.inventory.clusters.iter().zip(&self.open_slots).zip(availability)
-        {
+        for ((id, open), availability) in plan.inventory.ids().zip(&self.open_slots).zip(availability) {
+            let cluster = plan.inventory.cluster(id);
+            if !plan.is_balanced(id) {
+                clusters.push(ClusterCapacity::new(1.0, open, None)?);
+                continue;
+            }
+
             let reports = reports.for_cluster(cluster, |node| availability.nodes[node]);
             let omitted = snapshot.rank_adjustments.omitted_nodes.get(&cluster.key);
             let total_load = reports.as_ref().map(ClusterReports::total_load);
@@ -344,7 +348,13 @@ impl Reranker {
         let mut lists = Vec::new();
         for (group_index, group) in plan.steering_groups().iter().enumerate() {
             let is_spread = has_spread_answers(plan, group);
+            let is_balanced = group.candidates.iter().all(|id| plan.is_balanced(*id));
             for (index, list) in group_lists(plan, group).iter().enumerate() {
+                if !is_balanced {
+                    lists.push(WeightedList::new(&[], &[], 0.0, usize::from(group.kind))?);
+                    continue;
+                }
+
                 let len = balanced_len(list);
                 let mut base_list = WeightedList::new(
                     &list.clusters[..len],

@@ -39,6 +39,26 @@ struct CounterUpdate {
     increase: f64,
 }
 
+/// The highest rate of several counters, such as those of a bond and its members.
+#[derive(Debug, Default)]
+pub struct HighestRate(Vec<(CounterRate, Option<f64>)>);
+
+impl HighestRate {
+    /// Like [`CounterRate::update`], with the values of each counter. One that has nothing new keeps its last rate.
+    pub fn update(&mut self, counters: Vec<SeriesValues>, now: Instant, stall_time: Duration) -> Option<f64> {
+        self.0.resize_with(counters.len(), Default::default);
+
+        let mut has_news = false;
+        for ((counter, last_rate), values) in self.0.iter_mut().zip(counters) {
+            last_rate.take_if(|_| values.is_empty());
+            let rate = counter.update(values, now, stall_time);
+            has_news |= rate.is_some();
+            *last_rate = rate.or(*last_rate);
+        }
+        self.0.iter().filter_map(|(_, rate)| *rate).reduce(f64::max).filter(|_| has_news)
+    }
+}
+
 impl CounterRate {
     /// Returns the increase per second over at least [`RATE_WINDOW`], or 0 once the counter has missed its usual update.
     /// A series that is new or was reset counts from its next sample on. Returns `None` if there is nothing new.

@@ -28,6 +28,14 @@ pub struct PoolName {
     pub family: IpFamily,
 }
 
+impl PoolName {
+    /// For a name that 0.8.0 may have stored. It appended a service's `load` to its check, as in `play:traffic`.
+    pub fn from_stored(cluster: &str, check: &str, family: IpFamily) -> PoolName {
+        let check = check.split_once(':').map_or(check, |(check, _)| check);
+        PoolName { cluster: cluster.into(), check: check.into(), family }
+    }
+}
+
 /// Whether a pool has enough nodes (`min_nodes`), based only on verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PoolSufficiency {

@@ -23,6 +23,36 @@ pub enum LoadMetric {
     Json(String),
     /// A series in the Prometheus text format. Multiple matching series are summed.
     Prometheus(PrometheusSeries),
+    /// The highest of several series, which differ in one label. A node needs only one of them.
+    PrometheusAlternatives(Vec<PrometheusSeries>),
+}
+
+impl LoadMetric {
+    /// Parses a selector, in which one label may list literal alternatives, as in `device=~"eth0|bond0"`.
+    pub fn parse_prometheus(text: &str) -> Option<LoadMetric> {
+        if let Some(series) = PrometheusSeries::parse(text) {
+            return Some(LoadMetric::Prometheus(series));
+        }
+
+        let (before, rest) = text.split_once("=~")?;
+        let (values, after) = rest.trim_start().strip_prefix('"')?.split_once('"')?;
+        if values.contains(['*', '+', '?', '(', '[', '{', '^', '$', '\\']) {
+            return None;
+        }
+        let alternatives =
+            values.split('|').map(|value| PrometheusSeries::parse(&format!("{before}=\"{value}\"{after}")));
+        Some(LoadMetric::PrometheusAlternatives(alternatives.collect::<Option<_>>()?))
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            LoadMetric::Json(pointer) => pointer,
+            LoadMetric::Prometheus(series) => &series.name,
+            LoadMetric::PrometheusAlternatives(alternatives) => {
+                alternatives.first().map_or("", |series| &series.name)
+            }
+        }
+    }
 }
 
 /// A Prometheus series, or a selector for series with this name and at least these labels.
@@ -35,11 +65,11 @@ pub struct PrometheusSeries {
 
 impl LoadSource {
     /// Returns whether the load falls to almost nothing without clients: it is in the unit of the capacities, or the
-    /// rate of a counter other than CPU time.
+    /// rate of bytes. An idle node still uses its CPU, and answers probes.
     pub(crate) fn measures_traffic(&self) -> bool {
-        let (LoadMetric::Json(name) | LoadMetric::Prometheus(PrometheusSeries { name, .. })) = &self.metric;
-        let name = name.to_ascii_lowercase();
-        self.max.is_none() || self.is_rate && !name.contains("cpu") && !name.contains("seconds")
+        let name = self.metric.name().to_ascii_lowercase();
+        (self.max.is_none() || self.is_rate)
+            && !["cpu", "seconds", "request"].iter().any(|word| name.contains(word))
     }
 }
 

@@ -235,8 +235,7 @@ impl PoolHealth {
         let expected = selected & MemberSet::first_n(self.nodes.len());
         let missing = expected - members - self.transient - self.check_results.unknown;
         missing.is_empty()
-            || 100.0 * self.sum_weights(members)
-                >= self.min_nodes.weight_percent * self.sum_weights(members | missing)
+            || self.min_nodes.is_enough_weight(self.sum_weights(members), self.sum_weights(members | missing))
     }
 
     /// Counts each node once.

@@ -25,6 +25,8 @@ pub struct Service {
     pub policy_key: Arc<str>,
     /// The health check that decides which nodes are up; `None` uses each cluster's own.
     pub check: Option<CheckId>,
+    /// The check that reads the load of the nodes. It has no effect on their health.
+    pub load: Option<CheckId>,
     /// The TTL of the answers in seconds; 1..=86400, default 20.
     pub ttl_secs: u32,
     /// The number of addresses in an answer; by default, up to 8.

@@ -53,6 +53,7 @@ pub(super) fn convert_service_type(
             let check = ExecCheck {
                 command,
                 load_label: "load".into(),
+                has_load_key: false,
                 unknown_is_failure: true,
                 expected_statuses: Vec::new(),
             };

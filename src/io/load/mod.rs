@@ -238,7 +238,7 @@ impl<'a> ConfigLoader<'a> {
             server,
             mut parts,
             expectations,
-            ambiguous_fallbacks,
+            ambiguities,
             alerts,
             eviction_hooks,
             spans,
@@ -307,7 +307,7 @@ impl<'a> ConfigLoader<'a> {
             );
         }
         let mut results = check_expectations(&plan, &expectations, locations.as_ref(), &mut diagnostics);
-        results.failures.extend(ambiguous_fallbacks);
+        results.failures.extend(ambiguities);
         results.failures.extend_from_slice(&server.reload_errors);
 
         let plan = Arc::into_inner(plan).expect("all snapshots should have released the plan");

@@ -286,7 +286,13 @@ mod tests {
 
     fn check(unknown_is_failure: bool, expected_statuses: &[u8]) -> ExecCheck {
         let expected_statuses = expected_statuses.to_vec();
-        ExecCheck { command: Vec::new(), load_label: String::new(), unknown_is_failure, expected_statuses }
+        ExecCheck {
+            command: Vec::new(),
+            load_label: String::new(),
+            has_load_key: false,
+            unknown_is_failure,
+            expected_statuses,
+        }
     }
 
     fn evaluate(wait_status: i32, stdout: &str, check: &ExecCheck) -> Result<(), ProbeError> {

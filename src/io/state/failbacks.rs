@@ -49,7 +49,7 @@ pub fn read_failbacks(directory: &Path, now: SystemTime) -> Result<Vec<StoredFai
     let stored = rows.into_iter().filter_map(|row| {
         let family = IpFamily::from_label(&row.family)?;
         Some(StoredFailback {
-            pool: PoolName { cluster: row.cluster.into(), check: row.check.into(), family },
+            pool: PoolName::from_stored(&row.cluster, &row.check, family),
             round: row.round,
             failed_ago: row.failed_unix_ms.map(|unix_ms| time_since(unix_ms, now)),
             cleared_ago: row.back_unix_ms.map(|unix_ms| time_since(unix_ms, now)),
@@ -79,6 +79,11 @@ mod tests {
         let all = |seconds| IpFamily::ALL.map(|family| stored(family, seconds)).to_vec();
         write_failbacks(directory.path(), &all(5), time_at(0)).unwrap();
         assert_eq!(read_failbacks(directory.path(), time_at(60)), Ok(all(65)));
+
+        let path = directory.path().join(FAILBACKS_FILE);
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace("edge", "edge:traffic")).unwrap();
+        assert_eq!(read_failbacks(directory.path(), time_at(60)), Ok(all(65)));
+
         fs::write(directory.path().join(FAILBACKS_FILE), "{").unwrap();
         assert!(read_failbacks(directory.path(), time_at(0)).unwrap_err().contains("clients will return"));
     }

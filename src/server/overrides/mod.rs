@@ -91,10 +91,8 @@ impl OverrideEffect {
         let OverrideEffect {
             summary, predecessor, snapshots, mut warnings, removes_last_node, change, ..
         } = self;
-        let snapshots = snapshots.map(|snapshots| {
-            let [before, after] = *snapshots;
-            [before, stats.state.predict_balancing(after)]
-        });
+        let snapshots =
+            snapshots.map(|snapshots| snapshots.map(|snapshot| stats.state.predict_balancing(snapshot)));
 
         let mut movers = "clients";
         if !removes_last_node && let Some([before, after]) = &snapshots {

@@ -46,9 +46,7 @@ impl SimulatedOverride {
         is_fleet_wide: bool,
     ) -> OverridePreview {
         let SimulatedOverride { change, snapshots, mut warnings, mut notes, removes_last_node } = self;
-        let [before, after] = *snapshots;
-        let before = &before;
-        let after = &stats.state.predict_balancing(after);
+        let [before, after] = &snapshots.map(|snapshot| stats.state.predict_balancing(snapshot));
         let shares = &stats.cluster_shares();
 
         let inventory = &before.plan.inventory;

@@ -130,6 +130,7 @@ impl ServerStats {
         for (index, ((cluster, pools), nodes)) in clusters.enumerate() {
             let path = |(family, path): (IpFamily, _)| (family.rtype().into(), path);
             let reported_load = reports.cluster_load(cluster, pools);
+            let has_balancing = snapshot.plan.is_balanced(ClusterId(index as u16));
             let is_balanced = nodes.is_used && !cluster.is_external() && pools.has_node_in_rotation();
             let shed_share =
                 balance.and_then(|balance| balance.reranking.shed_shares.get(&cluster.key).copied());
@@ -153,8 +154,13 @@ impl ServerStats {
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),
                 reported_load,
-                load: balance.and_then(|balance| balance.reranking.cluster_balances.get(index)).map(
-                    |share| status::ClusterLoadStatus {
+                balancing_off: reported_load.is_some()
+                    && !has_balancing
+                    && !snapshot.plan.is_balancing_turned_off,
+                load: balance
+                    .filter(|_| has_balancing)
+                    .and_then(|balance| balance.reranking.cluster_balances.get(index))
+                    .map(|share| status::ClusterLoadStatus {
                         demand: share.home_demand,
                         assigned: share.assigned,
                         capacity: share.capacity,
@@ -167,8 +173,7 @@ impl ServerStats {
                         known: share.is_load_known,
                         reports_missing: is_balanced && reported_load.is_none(),
                         why: share.role.name().into(),
-                    },
-                ),
+                    }),
                 share: shares.current.get(&cluster.key).copied(),
                 failover: shares.failovers.get(&cluster.key).cloned(),
                 state: DisplayState::from_node_states(&nodes.states),

@@ -5,6 +5,7 @@ mod diagnostics;
 mod effective_settings;
 mod ignored_files;
 mod init_inputs;
+mod laws;
 mod lint_ipv6;
 mod lint_location;
 mod master_files;

@@ -266,14 +266,19 @@ fn cluster_that_fails_and_is_then_delisted_alerts_until_it_serves_again_or_is_dr
         sim.advance(SECOND);
         assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown));
         if is_replaced {
-            list_hosts(&mut sim, 11..=11);
-            assert!(alert_kinds(&sim).contains(&AlertKind::ClusterDown), "the replacement is still booting");
+            list_hosts(&mut sim, 11..=12);
+            assert!(
+                alert_kinds(&sim).contains(&AlertKind::ClusterDown),
+                "the replacements are still booting"
+            );
             pass_checks(&mut sim, 11..=11);
+            assert!(alert_kinds(&sim).contains(&AlertKind::ClusterShort), "one node is less than a tenth");
+            pass_checks(&mut sim, 12..=12);
         } else {
             sim.apply_override("drain", "sin", None).unwrap();
         }
         assert_eq!(alert_kinds(&sim), []);
-        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.len(), usize::from(is_replaced));
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes.len(), 2 * usize::from(is_replaced));
     }
 }
 
@@ -344,9 +349,9 @@ fn broken_inventory_cannot_empty_a_cluster_even_across_reloads_and_restarts() {
 
 #[test]
 fn list_that_is_empty_after_a_restart_removes_only_the_nodes_that_then_fail() {
-    for (probe, expected) in [(pass_checks as fn(&mut _, _), 11), (fail_checks, 1)] {
+    for (probe, expected) in [(pass_checks as fn(&mut _, _), 12), (fail_checks, 2)] {
         let mut files = config_files(INVENTORY);
-        files.append("small/clusters.toml", "node.a = [\"192.0.2.9\"]\n");
+        files.append("small/clusters.toml", "node.a = [\"192.0.2.8\"]\nnode.b = [\"192.0.2.9\"]\n");
         let mut sim = start_server(&files);
         list_hosts(&mut sim, 1..=10);
         pass_checks(&mut sim, 1..=10);
@@ -912,4 +917,19 @@ fn scaling_between_one_node_and_twenty_fails_no_client_over() {
     assert_open(&sim, "in slow start");
     list_hosts(&mut sim, 1..=1);
     assert_open(&sim, "draining");
+}
+
+#[test]
+fn old_nodes_stay_until_the_share_in_min_nodes_of_their_replacements_works() {
+    let mut files = config_files(INVENTORY);
+    files.append("small/clusters.toml", "min_nodes = '50%'\n");
+    let mut sim = start_server(&files);
+    list_hosts(&mut sim, 1..=8);
+    pass_checks(&mut sim, 1..=8);
+
+    list_hosts(&mut sim, 11..=18);
+    for (booted, expected) in [(11..=13, NodeOrigin::Retained), (14..=14, NodeOrigin::Draining)] {
+        pass_checks(&mut sim, booted);
+        assert_eq!(sin_cluster(&sim.snapshot.plan).nodes[0].origin, expected);
+    }
 }

@@ -1,5 +1,6 @@
 """Follows docs/production.md on three nameservers, and then stops a cluster: the resolver fails over, and each outage pages once.
-The page's commands must also report a closed fleet port, wrong glue and a wrong `listen` address.
+The page's commands must also report a closed fleet port, wrong glue and a wrong `listen` address, and must pass on a
+second platform with roles, a CDN and a staging name.
 
 usage: unshare --map-root-user --net --pid --kill-child --mount-proc python3 production.py STEERDNS
 
@@ -26,6 +27,7 @@ ROOT = Path(__file__).resolve().parents[3]
 NAMESERVERS = {"ns1": "192.0.2.53", "ns2": "203.0.113.53", "ns3": "198.51.100.53"}
 CLUSTERS = {"sin": {"192.0.2.11", "192.0.2.12"}, "fra": {"203.0.113.11", "203.0.113.12"}}
 WORKSTATION, PARENT, RESOLVER = "198.51.100.1", "198.51.100.2", "198.51.100.3"
+CDN, STAGING = "198.51.100.4", "198.51.100.5"
 TIMEOUT_S = 60
 # Long enough for a second nameserver to send a duplicate of a page.
 QUIET_S = 10
@@ -38,6 +40,28 @@ REPLACEMENTS = {
     'device="eth0"': 'device="ns1"',
     "--kill sin --yes": "--kill sin --yes --duration 12s",
 }
+
+ADDED_CLUSTERS = f"""
+[cluster.cdn]
+target = "play.cdn.example.net"
+
+[cluster.stg]
+place = "Frankfurt"
+roles = ["staging"]
+node.stg-1 = ["{STAGING}"]
+"""
+
+ADDED_SERVICES = """
+[service.ingest]
+role = "ingest"
+check = "play"
+demand = 0.01
+
+[service.staging]
+role = "staging"
+check = "play"
+critical = false
+"""
 
 # A user namespace has only one user, so neither sudo nor sshd can run in it.
 STAND_INS = {
@@ -181,7 +205,7 @@ def create_workstation(directory: Path) -> None:
     Path("etc/group").write_text("steerdns:x:0:\n")
     Path("etc/resolv.conf").write_text(f"nameserver {RESOLVER}\n")
     run("mount --bind etc /etc && ip link set lo up && echo 1 >/proc/sys/net/ipv4/ip_forward")
-    for address in WORKSTATION, PARENT, RESOLVER, *CLUSTERS["sin"], *CLUSTERS["fra"]:
+    for address in WORKSTATION, PARENT, RESOLVER, CDN, STAGING, *CLUSTERS["sin"], *CLUSTERS["fra"]:
         run(f"ip address add {address} dev lo")
     run("git init --quiet --bare git/dns/zones.git")
     threading.Thread(target=ThreadingHTTPServer((WORKSTATION, 8080), Receiver).serve_forever, daemon=True).start()
@@ -231,7 +255,8 @@ def start_cluster(name: str) -> subprocess.Popen[bytes]:
 
 def start_parent_and_resolver(delegation: str) -> None:
     """Serves a root zone that has the page's delegation, and starts a resolver that uses it."""
-    Path("root.zone").write_text(f"$TTL 1h\n. SOA parent. host. 1 1h 15m 2w 5m\n. NS parent.\nparent. A {PARENT}\n{delegation}")
+    hosts = f"parent. A {PARENT}\nplay.cdn.example.net. A {CDN}"
+    Path("root.zone").write_text(f"$TTL 1h\n. SOA parent. host. 1 1h 15m 2w 5m\n. NS parent.\n{hosts}\n{delegation}")
     Path("knot.conf").write_text(KNOT_CONFIG.format(parent=PARENT, directory=Path.cwd()))
     Path("unbound.conf").write_text(UNBOUND_CONFIG.format(parent=PARENT, resolver=RESOLVER, directory=Path.cwd()))
     subprocess.Popen(["knotd", "--config", "knot.conf"])
@@ -285,6 +310,25 @@ def listen_on_wrong_address(page: str) -> None:
     assert_delegation_fails(page, f"…nameserver {own} failed…")
 
 
+def verify_second_platform(page: str) -> None:
+    """Adds roles, a CDN and a staging name, and repeats the page's checks."""
+    start_nginx("others", f"listen {CDN}:80; listen {STAGING}:80; location = /healthz {{ return 200; }}")
+    clusters, services = Path("dns/zones/clusters.toml"), Path("dns/zones/live.example.com.toml")
+    clusters.write_text(re.sub(r"(?m)^place = ", 'roles = ["edge", "ingest"]\nplace = ', clusters.read_text()) + ADDED_CLUSTERS)
+    play = '[service.play]\nrole = "edge"\nclusters = ["sin", "fra", "cdn"]'
+    services.write_text(services.read_text().replace("[service.play]", play) + ADDED_SERVICES)
+
+    run("steerdns check --strict --config dns/steerdns.toml")
+    run("git -C dns commit --quiet --all --message Grow && git -C dns push --quiet origin HEAD:main")
+    for host in NAMESERVERS:
+        run("steerdns reload", host)
+
+    run_printed("ssh ns1 sudo steerdns status --format text", ["  sin-edge … load …%…", "  fra-edge … load …%…", "…"], None)
+    wait_until("all probes pass", lambda: {node["verdict"] for node in json.loads(run("steerdns nodes --all --format json", "ns1"))} == {"up"})
+    run_printed(find_command(page, "status --check"), ["STEERDNS OK…", "…"], None)
+    run_printed(find_command(page, "drill --real"), ["passed", "…"], None)
+
+
 def main(directory: Path) -> None:
     """Runs the scenario with its files in `directory`."""
     page = (ROOT / "docs/production.md").read_text()
@@ -326,6 +370,7 @@ def main(directory: Path) -> None:
     assert len(outages) == 2 and "ClusterDown/sin" in outages[0] and "ClusterDown/fra" in outages[1], pages
 
     start_cluster("fra")
+    verify_second_platform(page)
     listen_on_wrong_address(page)
     publish_wrong_glue(page)
 

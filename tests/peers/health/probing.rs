@@ -303,6 +303,7 @@ async fn exec_probe_parses_output_of_the_check_tcp_plugin() {
     let timed = CheckKind::Exec(ExecCheck {
         command: [PLUGIN, "-H", "${TARGET}", "-p", "${PORT}"].map(String::from).into(),
         load_label: "time".into(),
+        has_load_key: false,
         unknown_is_failure: false,
         expected_statuses: Vec::new(),
     });

@@ -13,6 +13,7 @@ const ARGS_MAX: usize = 64;
 /// The command is empty if `command` is missing.
 pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
     let command = table.take_required("command").as_ref().map_or_default(parse_command);
+    let has_load_key = table.peek("load").is_some();
     let load_label = table.take_string("load").value.into();
 
     let expect = table.take_table("expect", "`expect`");
@@ -23,7 +24,7 @@ pub(super) fn parse_exec_check(table: &mut TableReader<'_>) -> ExecCheck {
 
     let expected_statuses = expect.map_or_default(parse_expected_statuses);
     let unknown_is_failure = table.take_enum("unknown", &keywords::UNKNOWN_IS_FAILURE);
-    ExecCheck { command, load_label, unknown_is_failure, expected_statuses }
+    ExecCheck { command, load_label, has_load_key, unknown_is_failure, expected_statuses }
 }
 
 fn parse_expected_statuses(mut expect: TableReader<'_>) -> Vec<u8> {

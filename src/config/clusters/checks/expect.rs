@@ -5,7 +5,7 @@ use crate::diagnostic::{Diagnostic, DiagnosticSink, SourceSpan};
 use crate::document::{ConfigValue, TableReader};
 use crate::text::wording::format_value;
 use steerdns_core::health::check::{ExpectedJsonValue, HttpMethod};
-use steerdns_core::health::load_source::{LoadMetric, LoadSource, PrometheusSeries};
+use steerdns_core::health::load_source::{LoadMetric, LoadSource};
 
 /// The response that a probe requires.
 pub(super) struct ExpectedResponse {
@@ -107,12 +107,12 @@ pub(super) fn parse_load_source(value: &ConfigValue<'_>, method: HttpMethod) -> 
             Some(LoadMetric::Json(text.into()))
         }),
         (None, Some(prometheus)) => prometheus.parse_string().and_then(|text| {
-            let series = PrometheusSeries::parse(text).map(LoadMetric::Prometheus);
+            let series = LoadMetric::parse_prometheus(text);
             if series.is_none() {
                 let diagnostic = prometheus.invalid_value_error("a metric name with optional labels");
                 diagnostics.push(
                     diagnostic
-                        .with_hint("for example, `'node_network_transmit_bytes_total{device=\"eth0\"}'`"),
+                        .with_hint("for example, `'node_network_transmit_bytes_total{device=\"eth0\"}'`; one label can list literal alternatives, as in `device=~\"eth0|bond0\"`"),
                 );
             }
             series

@@ -73,7 +73,7 @@ impl EffectiveSettings {
     /// Digests what the probes of a health check request and expect.
     pub fn request_digest(&self, check: &str) -> u64 {
         let settings = self.0.get(&(SettingsSection::Checks, check.to_owned())).into_iter().flatten();
-        // 0.7.0 omits `segments = false`, and would ignore the votes of a peer that includes it.
+        // 0.8.0 omits `segments = false`, and would ignore the votes of a peer that includes it.
         let request = settings.filter(|(key, setting)| {
             !TIMING_KEYS.contains(&key.as_str()) && (*key != "segments" || setting.items != ["false"])
         });

@@ -8,7 +8,7 @@ use crate::steering::service::{Service, ServiceId};
 use crate::topology::cluster::{ClusterId, Inventory};
 
 /// See [`ServiceGroup::is_minor`].
-const MINOR_DEMAND_RATIO: f64 = 0.05;
+pub(crate) const MINOR_DEMAND_RATIO: f64 = 0.05;
 
 impl Plan {
     pub(crate) fn is_critical_route(&self, route: &ServiceRoute) -> bool {

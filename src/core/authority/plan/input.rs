@@ -1,5 +1,6 @@
 //! The validated and linked configuration, which is the input for compiling a Plan.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::steering::node_assignment::AssignmentCache;
 use crate::steering::rules::Policy;
 use crate::steering::service::Service;
 use crate::steering::svcb_srv::BindingRecords;
-use crate::topology::cluster::Inventory;
+use crate::topology::cluster::{ClusterId, Inventory};
 use crate::topology::geo::location::Prefix;
 
 /// The answer to `version.bind`.
@@ -43,6 +44,8 @@ pub struct PlanInput {
     pub balance: Option<balance::BalanceConfig>,
     /// Whether the configuration turns balancing off, also between the nodes of a cluster, which needs no capacities.
     pub is_balancing_turned_off: bool,
+    /// The clusters whose clients are not balanced although `balance` is set.
+    pub unbalanced_clusters: BTreeSet<ClusterId>,
     /// Networks that geofeeds geolocate. They also apply to addresses that are not on the public internet.
     pub geofeed_prefixes: Vec<Prefix>,
     /// The node orders from an earlier load.

@@ -48,6 +48,7 @@ impl Plan {
             policy,
             policy_key: _,
             check,
+            load,
             ttl_secs,
             answers,
             all_down,
@@ -82,6 +83,9 @@ impl Plan {
         });
         if let Some(backup) = backup {
             json["backup"] = backup.to_string().into();
+        }
+        if let Some(load) = self.check_name(*load) {
+            json["load"] = load.into();
         }
         if !is_critical {
             json["critical"] = false.into();

@@ -8,9 +8,10 @@ mod distinct_routes;
 pub mod dynamic;
 pub mod effective_settings;
 mod expected_answers;
-mod groups;
+pub(crate) mod groups;
 pub mod input;
 mod json;
+mod loads;
 mod memberships;
 pub mod router;
 pub(crate) mod runtime_nodes;
@@ -115,6 +116,10 @@ pub struct Plan {
     pub balance: Option<balance::BalanceConfig>,
     /// Whether the configuration turns balancing off, also between the nodes of a cluster, which needs no capacities.
     pub is_balancing_turned_off: bool,
+    /// See [`Plan::is_balanced`].
+    pub unbalanced_clusters: BTreeSet<ClusterId>,
+    /// The checks that services name in `load`, with each cluster that they read.
+    pub load_checks: BTreeSet<(ClusterId, CheckId)>,
     /// Identity, limits and access settings of the server.
     pub settings: AuthoritySettings,
     /// The DNSSEC keys and signatures of the zones. A new Plan has none until the server, which has the keys,
@@ -462,6 +467,7 @@ impl UnmappedPlan {
             isolation: distrust,
             balance,
             is_balancing_turned_off,
+            unbalanced_clusters,
             previous_orders: orders,
             ..
         } = input;
@@ -594,7 +600,8 @@ impl UnmappedPlan {
             let clusters = policy.clusters.iter().copied().chain(route.all_down.fallback_cluster());
             clusters.filter_map(|id| Some((id, kind.effective_check(inventory.cluster(id))?))).collect()
         });
-        let mut targets = build_targets(&inventory, &checks, pairs);
+        let load_checks = loads::collect_load_checks(&services, &policies, &inventory, &checks);
+        let mut targets = build_targets(&inventory, &checks, pairs.chain(load_checks.iter().copied()));
         configure_external_targets(&mut targets, &inventory, &services, &policies, &settings.resolvers);
 
         let plan = Plan {
@@ -622,6 +629,8 @@ impl UnmappedPlan {
             isolation: distrust,
             balance,
             is_balancing_turned_off,
+            unbalanced_clusters,
+            load_checks,
             settings,
             signing: Arc::default(),
         };

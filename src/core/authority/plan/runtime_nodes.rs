@@ -64,8 +64,9 @@ impl Plan {
             .distinct_routes()
             .filter(self.route_filter_for_cluster(id))
             .filter_map(|route| self.pool_kind(route).effective_check(cluster));
+        let loads = self.load_checks.iter().copied().filter(|(cluster, _)| *cluster == id);
         let mut cluster_targets =
-            build_targets(&self.inventory, &self.checks, checks.map(|check| (id, check)));
+            build_targets(&self.inventory, &self.checks, checks.map(|check| (id, check)).chain(loads));
         cluster_targets.iter_mut().for_each(|target| self.set_probe_hostnames(target, &networks));
         self.targets.retain(|target| target.cluster != id);
         self.targets.extend(cluster_targets);

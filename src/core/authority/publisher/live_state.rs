@@ -264,10 +264,8 @@ impl LiveOverride {
 impl LiveFailback {
     /// Returns `None` if the address family is invalid.
     fn to_stored(&self) -> Option<StoredFailback> {
-        let cluster = Arc::clone(&self.cluster);
-        let check = Arc::clone(&self.check);
         Some(StoredFailback {
-            pool: PoolName { cluster, check, family: IpFamily::from_label(&self.family)? },
+            pool: PoolName::from_stored(&self.cluster, &self.check, IpFamily::from_label(&self.family)?),
             round: 0,
             failed_ago: self.failed_ms_ago.map(Duration::from_millis),
             cleared_ago: self.released_ms_ago.map(Duration::from_millis),

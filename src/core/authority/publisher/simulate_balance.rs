@@ -80,9 +80,11 @@ pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
 /// read the load, or an API token for pushing load reports is configured.
 fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
     let reports = |id: ClusterId| {
+        let reads_load = |target: &ProbeTarget| {
+            plan.is_load_source(target) || target.spec.check.kind.properties().load != LoadSupport::None
+        };
         let mut targets = plan.targets.iter().filter(|target| target.cluster == id);
-        plan.settings.access.has_push_token()
-            || targets.any(|target| target.spec.check.kind.properties().load != LoadSupport::None)
+        plan.is_balanced(id) && (plan.settings.access.has_push_token() || targets.any(reads_load))
     };
     plan.inventory.ids().map(reports).collect()
 }

@@ -76,7 +76,9 @@ impl MissingLoadTracker {
         let mut missing = BTreeMap::new();
         let Some(balance) = snapshot.plan.balance else { return missing };
 
-        for (cluster, pools) in snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools) {
+        for id in snapshot.plan.inventory.ids().filter(|id| snapshot.plan.is_balanced(*id)) {
+            let cluster = snapshot.plan.inventory.cluster(id);
+            let pools = &snapshot.pools[id];
             // An isolated server has another alert.
             let is_watched =
                 !cluster.is_external() && snapshot.isolated_since.is_none() && pools.has_node_in_rotation();
@@ -163,7 +165,7 @@ fn collect_sources(
         let check = &state.target.spec.check;
         let source = sources.entry(Some(Arc::clone(&check.key))).or_insert_with(|| SourceState {
             check: Some(Arc::clone(check)),
-            is_in_use: used_checks.contains(&state.target.check),
+            is_in_use: used_checks.contains(&state.target.check) || plan.is_load_source(&state.target),
             is_reporting: false,
         });
 

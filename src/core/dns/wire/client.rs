@@ -8,6 +8,7 @@ use super::records::{MessageRecord, RecordSection, read_records};
 /// The advertised UDP payload size in bytes, which is enough for a health check. With IP and UDP headers it
 /// fits the minimum IPv6 MTU of 1280 bytes, so responses are never fragmented (RFC 9715).
 const UDP_PAYLOAD_SIZE: u16 = 1232;
+const CNAME: u16 = 5;
 /// Buffer size for a query's OPT record. One with an IPv6 client subnet takes 35 bytes.
 const OPT_LEN_MAX: usize = 64;
 const CLASS_IN: u16 = 1;
@@ -116,6 +117,15 @@ impl OutgoingQuery {
             truncated: header[2] & 2 != 0,
             records,
         })
+    }
+
+    /// Returns the target of the last CNAME record in the answer section of a valid response.
+    pub fn find_alias_target(message: &[u8]) -> Option<Name> {
+        let records = read_records(message)?.map_while(|record| record);
+        let alias = records
+            .filter(|record| record.section == RecordSection::Answer && record.rtype == CNAME)
+            .last()?;
+        Name::from_message(message, &mut (alias.end - alias.rdata.len()))
     }
 
     /// Returns the answer records that have the query type, and the upper bits of the RCODE.

@@ -190,6 +190,8 @@ pub struct ExecCheck {
     pub command: Vec<String>,
     /// The label of the performance data that holds the load; default `load`.
     pub load_label: String,
+    /// Whether the configuration sets that label, so that predictions can count on a load.
+    pub has_load_key: bool,
     /// Whether exit status 3 (UNKNOWN) is a failure of the target: some plugins use it when they cannot
     /// connect. Otherwise it is a local error and the verdict does not change.
     pub unknown_is_failure: bool,

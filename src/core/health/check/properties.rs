@@ -147,10 +147,10 @@ impl CheckKind {
             CheckKind::Agent => {
                 CheckProperties { load: LoadSupport::Load, clients: ServedClients::Unknown, ..session }
             }
-            CheckKind::Exec(_) => CheckProperties {
+            CheckKind::Exec(exec) => CheckProperties {
                 cpu_cost: ProbeCost::High,
                 is_quick: false,
-                load: LoadSupport::Load,
+                load: if exec.has_load_key { LoadSupport::Load } else { LoadSupport::None },
                 clients: ServedClients::Unknown,
                 ..no_probe
             },

@@ -101,6 +101,7 @@ fn checks_that_wait_for_media_or_run_a_program_measure_no_path() {
     let exec = CheckKind::Exec(ExecCheck {
         command: vec![],
         load_label: "load".into(),
+        has_load_key: false,
         unknown_is_failure: false,
         expected_statuses: Vec::new(),
     });

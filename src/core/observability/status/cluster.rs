@@ -56,6 +56,9 @@ pub struct ClusterStatus {
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
     /// The fraction of the cluster's capacity that is in use, or `None` without current reports.
     pub reported_load: Option<f64>,
+    /// Whether there are such reports, but a missing capacity keeps load balancing from moving clients. Present only if `true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub balancing_off: bool,
     /// The load balancer's plan for the cluster, or `None` without load balancing.
     pub load: Option<ClusterLoadStatus>,
     /// The cluster's share of recent queries or of address space. `None` until the first sample after startup

@@ -11,8 +11,8 @@ use steerdns_core::health::load_source::{LoadMetric, PrometheusSeries};
 
 pub(super) struct SelectedNumbers {
     pub(super) total: f64,
-    /// Each Prometheus series, or the mean of the JSON numbers.
-    pub(super) series: SeriesValues,
+    /// For each alternative, its Prometheus series, or the mean of the JSON numbers. It is empty if the node lacks it.
+    pub(super) alternatives: Vec<SeriesValues>,
 }
 
 /// The error is the cause, for operators.
@@ -21,11 +21,19 @@ pub(super) fn select_numbers(metric: &LoadMetric, body: &[u8]) -> Result<Selecte
     let text = text.trim_start_matches('\u{feff}');
     match metric {
         LoadMetric::Json(pointer) => select_from_json(pointer, text),
-        LoadMetric::Prometheus(selector) => {
-            let series = select_series(selector, text)?;
-            Ok(SelectedNumbers { total: series.values().sum(), series })
-        }
+        LoadMetric::Prometheus(selector) => select_alternatives(std::slice::from_ref(selector), text),
+        LoadMetric::PrometheusAlternatives(selectors) => select_alternatives(selectors, text),
     }
+}
+
+fn select_alternatives(selectors: &[PrometheusSeries], text: &str) -> Result<SelectedNumbers, String> {
+    let results: Vec<_> = selectors.iter().map(|selector| select_series(selector, text)).collect();
+    let Some(total) = results.iter().flatten().map(|series| series.values().sum()).reduce(f64::max) else {
+        let mut errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+        errors.dedup();
+        return Err(errors.join("; "));
+    };
+    Ok(SelectedNumbers { total, alternatives: results.into_iter().map(Result::unwrap_or_default).collect() })
 }
 
 /// Skips the matches of a `*` that have no number, unless none has one.
@@ -51,7 +59,7 @@ fn select_from_json(pointer: &str, text: &str) -> Result<SelectedNumbers, String
     let total = numbers.iter().fold(0.0, |sum, number| sum + number);
     let mean = total / numbers.len().max(1) as f64;
     // The mean of more or fewer numbers is another series.
-    Ok(SelectedNumbers { total, series: [(numbers.len() as u64, mean)].into() })
+    Ok(SelectedNumbers { total, alternatives: vec![[(numbers.len() as u64, mean)].into()] })
 }
 
 /// Returns the values at a JSON pointer, with `None` for each missing key. A `*` segment matches all elements of an
@@ -175,6 +183,19 @@ mod tests {
         ] {
             assert_reads(&LoadMetric::Prometheus(PrometheusSeries::parse(selector).unwrap()), body, expected);
         }
+    }
+
+    #[test]
+    fn highest_alternative_counts_and_others_may_be_missing() {
+        let metric = LoadMetric::parse_prometheus(r#"out{device=~"eth0|bond0"}"#).unwrap();
+        assert_reads(
+            &metric,
+            "out{device=\"eth0\"} 3\nout{device=\"bond0\"} 5\nout{device=\"lo\"} 9",
+            Ok("5"),
+        );
+        assert_reads(&metric, "out{device=\"eth0\"} 3", Ok("3"));
+        assert_reads(&metric, "out{device=\"eno1\"} 3", Err("bond0"));
+        assert_eq!(LoadMetric::parse_prometheus(r#"out{device=~"eth.*"}"#), None);
     }
 
     #[test]

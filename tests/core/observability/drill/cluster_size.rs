@@ -80,8 +80,13 @@ fn standby_with_an_office_or_a_small_service_is_nearly_empty() {
     for (policy, service, expected) in [
         (format!("{office}{standby}"), String::new(), 0.0),
         (standby.to_owned(), ingest.to_owned(), 0.006),
-        // A cluster that only the small service can use is as full as any other.
-        ("clusters = ['sin']".to_owned(), format!("{ingest}clusters = ['fra']\n"), PEAK),
+        ("clusters = ['sin']".to_owned(), format!("{ingest}clusters = ['fra']\n"), 0.006),
+        // The own cluster of a service that is not minor is as full as any other.
+        (
+            "clusters = ['sin']".to_owned(),
+            format!("{}clusters = ['fra']\n", ingest.replace("0.01", "0.2")),
+            PEAK,
+        ),
     ] {
         let plan = small_plan(&two_sites_toml([100, 100], &policy, ""), &format!("{SERVICES}{service}"));
         let loads = predict_impact(&plan, &["sin"], &[]).clusters;

@@ -128,6 +128,7 @@ async fn documented_wrapper_reports_a_failed_ffmpeg_publish() {
     let exec = CheckKind::Exec(ExecCheck {
         command,
         load_label: "load".into(),
+        has_load_key: false,
         unknown_is_failure: false,
         expected_statuses: Vec::new(),
     });

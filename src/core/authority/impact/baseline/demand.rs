@@ -10,9 +10,10 @@ use crate::authority::impact::cluster_sizes::{
 };
 use crate::authority::impact::map_overlay::MapOverlays;
 use crate::authority::impact::route_succession::{is_same_map, pair_routes};
+use crate::authority::plan::groups::MINOR_DEMAND_RATIO;
 use crate::authority::plan::{Plan, RouteRole, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
-use crate::topology::cluster::ClusterId;
+use crate::topology::cluster::{ClusterId, Inventory};
 
 /// How clients are weighted. Each service is also weighted by its `demand`.
 #[derive(Clone, Debug, PartialEq)]
@@ -81,7 +82,8 @@ impl ImpactBaseline<'_> {
             group.demand = sources.values().sum();
         }
 
-        self.load_per_demand = old.load_per_demand;
+        let unit_factor = find_unit_factor(&old.before.plan.inventory, &self.before.plan.inventory);
+        self.load_per_demand = old.load_per_demand.map(|load| load * unit_factor);
         if old.basis == DemandBasis::ClusterSize {
             self.basis = DemandBasis::ClusterSize;
             let before = self.before;
@@ -167,8 +169,9 @@ impl ImpactBaseline<'_> {
 
         let markets = self.sum_demand_by_cluster(&filled);
         let mut rates = estimate_sizes(inventory);
-        for ((rate, fill), market) in rates.iter_mut().zip(self.estimate_fills(&filled)).zip(markets) {
-            *rate = if market > 0.0 { *rate * fill / market } else { 0.0 };
+        let fills = self.estimate_fills(&filled).into_iter().zip(self.limit_fills_by_demand(&rates));
+        for ((rate, (fill, limit)), market) in rates.iter_mut().zip(fills).zip(markets) {
+            *rate = if market > 0.0 { *rate * fill * limit / market } else { 0.0 };
         }
 
         for (group, references) in self.groups.iter_mut().zip(references) {
@@ -215,6 +218,42 @@ impl ImpactBaseline<'_> {
             }
         }
         served.iter().zip(largest).map(|(served, largest)| (served / largest).min(1.0)).collect()
+    }
+
+    /// Returns the fraction of each cluster that the `demand` of its services can fill, if the service with the highest
+    /// one fills its own clusters. An ingest role has the links of the edges, but not their traffic. Any other cluster
+    /// is taken to be sized for its services, unless they are minor.
+    fn limit_fills_by_demand(&self, sizes: &[f64]) -> Vec<f64> {
+        let plan = &*self.before.plan;
+        let own_clusters = |map: u16| {
+            plan.map(map).candidates.iter().filter(|id| !plan.inventory.cluster(**id).is_external())
+        };
+
+        // By map, the highest `demand` of a service, and the size of its clusters.
+        let mut uses: BTreeMap<u16, (f64, f64)> = BTreeMap::new();
+        for route in plan.routes.iter().filter(|route| route.is_steering()) {
+            let size = || own_clusters(route.map).map(|id| sizes[usize::from(id.0)]).sum();
+            let (demand, _) = uses.entry(route.map).or_insert_with(|| (0.0, size()));
+            *demand = demand.max(plan.service(route.service).demand);
+        }
+        let (top_demand, top_size) =
+            uses.values().copied().fold((0.0, 0.0), |top, other| if other > top { other } else { top });
+
+        let mut limits = vec![0.0_f64; sizes.len()];
+        for (map, (demand, size)) in uses {
+            let limit = if demand < top_demand && top_size > 0.0 {
+                demand / top_demand * top_size / size
+            } else {
+                1.0
+            };
+            for id in own_clusters(map) {
+                let is_limited =
+                    plan.inventory.cluster(*id).role.is_some() || demand <= MINOR_DEMAND_RATIO * top_demand;
+                let highest = &mut limits[usize::from(id.0)];
+                *highest = highest.max(if is_limited { limit.min(1.0) } else { 1.0 });
+            }
+        }
+        limits
     }
 
     /// `cluster_demand` must be that of the address space.
@@ -274,6 +313,30 @@ impl BaselineGroup<'_> {
         }
         share
     }
+}
+
+/// Returns the factor that converts a load in the unit of the `old` capacities. If only one version has link speeds, the
+/// typical node is taken to be unchanged.
+fn find_unit_factor(old: &Inventory, new: &Inventory) -> f64 {
+    let has_link_speed =
+        |inventory: &Inventory| inventory.clusters.iter().any(|cluster| cluster.has_link_speed);
+    if has_link_speed(old) == has_link_speed(new) {
+        return 1.0;
+    }
+
+    let mut old_capacities = BTreeMap::new();
+    for (cluster, node) in old.nodes().filter(|(cluster, _)| !cluster.is_external()) {
+        old_capacities
+            .extend(cluster.node_capacity(node).map(|capacity| ((cluster.site_key(), &node.key), capacity)));
+    }
+    let ratios = new.nodes().filter_map(|(cluster, node)| {
+        Some(cluster.node_capacity(node)? / old_capacities.get(&(cluster.site_key(), &node.key))?)
+    });
+    let mut ratios: Vec<f64> = ratios.collect();
+    ratios.sort_by(f64::total_cmp);
+
+    let total = |inventory: &Inventory| estimate_sizes(inventory).iter().sum::<f64>();
+    ratios.get(ratios.len() / 2).copied().unwrap_or_else(|| total(new) / total(old))
 }
 
 /// Returns, for each list of the `new` map, the mean rate that its clients have in the `old` one.

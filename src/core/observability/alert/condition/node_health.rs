@@ -221,7 +221,7 @@ impl<'s> PoolEvaluation<'s> {
         let weight = |nodes: &BTreeMap<usize, u32>| f64::from(nodes.values().sum::<u32>());
         let min_nodes = self.cluster.min_nodes;
         healthy.len() >= all.len().min(min_nodes.count.into())
-            && 100.0 * weight(&healthy) >= min_nodes.weight_percent * weight(&all)
+            && min_nodes.is_enough_weight(weight(&healthy), weight(&all))
     }
 
     /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
