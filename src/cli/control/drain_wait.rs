@@ -9,7 +9,7 @@ use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::{DrainProgress, OverrideStatus, StatusKeyword};
 
 const CLIENTS_HINT: &str =
-    "an eviction hook can disconnect the remaining clients; --ignore-clients ends the wait without them";
+    "--ignore-clients skips the wait for clients, and for eviction hooks, which can disconnect them";
 
 /// What the operator does not want to wait for.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -53,7 +53,8 @@ impl AwaitedOverride {
         });
         let entry = entry.ok_or_else(|| {
             format!(
-                "not safe to stop {target}: its `{verdict}` override was cleared, was replaced or has expired"
+                "not safe to stop {target}: its `{verdict}` override was cleared, was replaced or has expired, or the \
+                 node has left its inventory"
             )
         })?;
         match &entry.progress {

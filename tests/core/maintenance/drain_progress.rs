@@ -322,6 +322,20 @@ fn wait_lasts_until_the_eviction_hook_has_run_unless_no_client_is_counted() {
 }
 
 #[test]
+fn count_of_one_service_does_not_decide_for_another() {
+    let bytes = "[check.bytes]\nkind = 'http'\nload = { json = '/sent', rate = true, max = 1e9 }\n";
+    let counted = service("ingest", r#"["sin", "fra"]"#, "count", 10);
+    for (services, needs_traffic) in
+        [(format!("{counted}{}", play("edge", 10)), true), (counted.clone(), false)]
+    {
+        let mut fixture = DrainFixture::with_checks(bytes, &format!("{services}load = 'bytes'\n"));
+        fixture.report_clients("sin/sin-1", Some(0));
+        fixture.set_override("drain", "sin/sin-1");
+        assert_eq!(fixture.advance(100).safe_to_stop, !needs_traffic, "{services}");
+    }
+}
+
+#[test]
 fn wait_starts_again_after_a_restart() {
     let mut fixture = DrainFixture::new(&play("edge", 20));
     let fra = fixture.sim.select_targets("fra", None).remove(0);

@@ -1,6 +1,6 @@
 //! Determines whether the clients of drained nodes have left: by a client count, or else by the nodes' traffic.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use super::drain::MAX_IDLE_TRAFFIC_PERCENT;
@@ -31,7 +31,9 @@ pub(super) type NodeIndex = (ClusterId, usize);
 pub(super) struct RemainingClients {
     /// All addresses, checks and roles of a machine may count the same clients, so it has the highest count.
     counts: HashMap<MachineId, u32>,
-    /// That of the busiest node without a client count.
+    /// Caches [`checks_without_client_count`](crate::authority::plan::Plan::checks_without_client_count).
+    checks_without_count: HashMap<ClusterId, BTreeSet<CheckId>>,
+    /// That of the busiest node that has a service without a client count.
     pub(super) traffic_percent: Option<u32>,
     /// The time of the oldest reading.
     read_at: Option<Instant>,
@@ -64,7 +66,7 @@ impl<'l> CheckReadings<'l> {
 
 impl RemainingClients {
     /// `other_roles` are the machine's nodes that are still in rotation. The machine's traffic includes theirs, and so
-    /// does the count of a check that they share.
+    /// does the count of a check that they share. Returns whether counts show that the node has no client at all.
     pub(super) fn add_node(
         &mut self,
         snapshot: &Snapshot,
@@ -72,21 +74,31 @@ impl RemainingClients {
         (id, index): NodeIndex,
         other_roles: &[NodeIndex],
         now: Instant,
-    ) {
+    ) -> bool {
         let cluster = snapshot.plan.inventory.cluster(id);
         let node = &cluster.nodes[index];
         let checks = group_by_check(snapshot, (id, index));
         let is_shared =
             |check| other_roles.iter().any(|role| group_by_check(snapshot, *role).contains_key(check));
 
-        let has_count = checks.values().any(|states| states[0].target.spec.check.kind.counts_clients());
+        let without_count = self
+            .checks_without_count
+            .entry(id)
+            .or_insert_with(|| snapshot.plan.checks_without_client_count(id));
+        let needs_traffic = |check: &&CheckId| {
+            without_count.contains(check) && other_roles.is_empty() && !cluster.is_external()
+        };
+        let traffic_checks: Vec<CheckId> = checks.keys().filter(needs_traffic).copied().collect();
+
+        let mut is_counted = false;
         let mut is_measured = false;
         let mut is_missing = false;
         for (check_id, states) in &checks {
             let check = &*states[0].target.spec.check;
             let read_at = if check.kind.counts_clients() && !is_shared(check_id) {
+                is_counted = true;
                 self.add_count(MachineId::new(cluster, node), states, now)
-            } else if !has_count && other_roles.is_empty() && measures_traffic(check) {
+            } else if traffic_checks.contains(check_id) && measures_traffic(check) {
                 readings.find_current(states[0], now).map(|load| self.add_traffic(load))
             } else {
                 continue;
@@ -103,6 +115,7 @@ impl RemainingClients {
         } else if !is_measured {
             self.unmeasured.push(name);
         }
+        is_counted && traffic_checks.is_empty() && self.counts.get(&MachineId::new(cluster, node)) == Some(&0)
     }
 
     /// Returns the earliest time at which the count may have been read.
@@ -123,10 +136,6 @@ impl RemainingClients {
 
     pub(super) fn count(&self) -> Option<u64> {
         self.counts.values().map(|count| u64::from(*count)).reduce(|sum, count| sum + count)
-    }
-
-    pub(super) fn is_counted_empty(&self, machine: &MachineId) -> bool {
-        self.counts.get(machine) == Some(&0)
     }
 
     /// Clients can connect until `cache_expiry`, so an earlier reading proves nothing.

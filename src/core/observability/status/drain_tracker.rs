@@ -20,7 +20,6 @@ use crate::health::overrides::RuntimeOverride;
 use crate::health::quality::ReportedLoad;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
-use crate::topology::machines::MachineId;
 
 /// Unbound counts in whole seconds, so it can return an answer for almost a second more than its TTL.
 const RESOLVER_ROUNDING: Duration = Duration::from_secs(1);
@@ -268,26 +267,23 @@ impl DrainedNodes {
             drained.add_cluster(inputs, runtime, id, indexes, last_resorts);
         }
 
-        let mut evicted = Vec::new();
         for (id, index) in nodes.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index))) {
             let cluster = inventory.cluster(id);
             let node = &cluster.nodes[index];
             let serving = node.addresses.iter().find_map(|address| serving_by_address.get(&address.ip));
-            drained.clients.add_node(
+            let is_empty = drained.clients.add_node(
                 snapshot,
                 readings,
                 (id, index),
                 serving.map_or(&[], Vec::as_slice),
                 inputs.now,
             );
-            if node.addresses.iter().any(|address| inputs.pending_evictions.contains(&address.ip)) {
-                evicted.push((cluster, node));
+            if !is_empty
+                && node.addresses.iter().any(|address| inputs.pending_evictions.contains(&address.ip))
+            {
+                drained.pending_evictions.push(format!("{}/{}", cluster.key, node.key));
             }
         }
-
-        evicted.retain(|(cluster, node)| !drained.clients.is_counted_empty(&MachineId::new(cluster, node)));
-        drained.pending_evictions =
-            evicted.iter().map(|(cluster, node)| format!("{}/{}", cluster.key, node.key)).collect();
         drained
     }
 

@@ -40,7 +40,7 @@ pub(super) fn render_header_actions(data: &DashboardData) -> Html {
 /// `name` is a cluster or a site, and `parts` are the clusters that it selects.
 pub(super) fn render_cluster_actions(data: &DashboardData, name: &str, parts: &[&ClusterStatus]) -> Html {
     let mut nodes = data.status.clusters.iter().flat_map(|cluster| &cluster.nodes);
-    let has_namesake = nodes.any(|node| *node.node == *name);
+    let has_namesake = nodes.any(|node| node.node.eq_ignore_ascii_case(name));
     let target = if has_namesake { &format!("{name}/*") } else { name };
 
     let can_drain = parts.iter().any(|part| is_drainable(part.state));
