@@ -538,6 +538,7 @@ fn review_compares_the_same_machines_and_their_total_excess_in_any_unit() {
         (write_sites(links, [4; 3]), true),
         (write_sites(links, [2, 4, 4]), false),
         (write_sites("capacity_per_node = 1000", [4; 3]), false),
+        (write_sites(viewers, [4; 3]).split("[cluster.iad]").next().unwrap().to_owned(), false),
     ] {
         fs::write(repo.path().join(CLUSTERS_FILE), &clusters).unwrap();
         let output = run_diff(repo.path(), &["--fail-if-broken"]);

@@ -269,7 +269,7 @@ fn list_failures(inventory: &Inventory) -> Vec<NodeSelector> {
 }
 
 /// Returns whether the clusters with `role` have much more load above their capacity. If no old cluster had that role,
-/// they are compared with all.
+/// they are compared with all. The excess of a removed site excuses no other overload.
 fn is_worse(
     role: Option<&str>,
     impact: &ImpactReport,
@@ -278,9 +278,11 @@ fn is_worse(
 ) -> bool {
     let has_role = |cluster: &Cluster| cluster.role.as_deref() == role;
     let is_new_role = !old.inventory.clusters.iter().any(has_role);
-    let old_excesses = before
-        .iter()
-        .map(|before| sum_excess(before, old.inventory, |cluster| is_new_role || has_role(cluster)));
+    let is_kept = |cluster: &Cluster| {
+        old.new_inventory.clusters.iter().any(|new| old.keys.site(new.site_key()) == &**cluster.site_key())
+    };
+    let is_counterpart = |cluster: &Cluster| (is_new_role || has_role(cluster)) && is_kept(cluster);
+    let old_excesses = before.iter().map(|before| sum_excess(before, old.inventory, is_counterpart));
     let previous = old_excesses.map(|(excess, _)| excess).fold(0.0, f64::max);
 
     let (excess, load) = sum_excess(impact, old.new_inventory, has_role);
@@ -294,7 +296,7 @@ fn sum_excess(
     is_selected: impl Fn(&Cluster) -> bool,
 ) -> (f64, f64) {
     let clusters = inventory.clusters.iter().zip(&impact.clusters);
-    let overloads = clusters.filter(|(cluster, load)| is_selected(cluster) && load.exceeds_capacity());
+    let overloads = clusters.filter(|(cluster, load)| load.exceeds_capacity() && is_selected(cluster));
     overloads.fold((0.0, 0.0), |(excess, total), (_, load)| {
         let utilization = load.full_after.unwrap_or(1.0);
         (excess + load.share_after * (1.0 - 1.0 / utilization), total + load.share_after)

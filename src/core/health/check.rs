@@ -280,6 +280,11 @@ pub fn may_serve_browsers(checks: &[Arc<HealthCheck>], check: CheckId) -> bool {
     supported.reduce(|a, b| a || b).unwrap_or(true)
 }
 
+/// Returns the key of a health check that 0.8.0 may have stored. It appended a service's `load`, as in `play:traffic`.
+pub(crate) fn migrate_check_key(key: &str) -> &str {
+    key.split_once(':').map_or(key, |(check, _)| check)
+}
+
 /// Returns whether `check` is down if only `leaf` fails.
 fn fails_without(checks: &[Arc<HealthCheck>], check: CheckId, leaf: CheckId) -> bool {
     let CheckKind::Composite(composite) = &checks[usize::from(check.0)].kind else { return check == leaf };

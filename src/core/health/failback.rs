@@ -29,10 +29,8 @@ pub struct PoolName {
 }
 
 impl PoolName {
-    /// For a name that 0.8.0 may have stored. It appended a service's `load` to its check, as in `play:traffic`.
     pub fn from_stored(cluster: &str, check: &str, family: IpFamily) -> PoolName {
-        let check = check.split_once(':').map_or(check, |(check, _)| check);
-        PoolName { cluster: cluster.into(), check: check.into(), family }
+        PoolName { cluster: cluster.into(), check: super::check::migrate_check_key(check).into(), family }
     }
 }
 

@@ -18,8 +18,10 @@ pub struct MachineId {
 
 impl MachineId {
     pub fn new(cluster: &Cluster, node: &Node) -> MachineId {
-        let may_be_stand_in =
-            node.origin == NodeOrigin::Placeholder || cluster.is_external() || cluster.writer.is_some();
+        let may_be_stand_in = node.origin == NodeOrigin::Placeholder
+            || node.addresses.is_empty()
+            || cluster.is_external()
+            || cluster.writer.is_some();
         let site = may_be_stand_in.then(|| Arc::clone(cluster.site_key()));
         MachineId { site, ..MachineId::from_configured(node) }
     }

@@ -102,7 +102,7 @@ fn every_route_matches_the_openapi_document_and_changes_require_a_token() {
         ("post /drill", "", &kill(false), 200),
         ("get /drill", "?id=", "", 200),
         ("delete /drill", "?id=", "", 200),
-        ("put /load/{cluster}/{node}", "", r#"{"load": 0.5}"#, 409),
+        ("put /load/{cluster}/{node}", "", r#"{"load": 0.5}"#, 200),
         ("post /load/srs", "", "{}", 422),
         ("post /load/srs/token/{token}", "", "{}", 422),
         ("get /metrics", "", "", 200),
@@ -187,6 +187,8 @@ fn status_nodes_and_metrics_show_a_pushed_load() {
 #[test]
 fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_token() {
     let fixture = fixture_with_tokens();
+    let clusters = std::fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
+    fixture.write_file("zones/clusters.toml", &format!("{clusters}\n[balance]\nenabled = false\n"));
     let server = fixture.start_warm_server();
     let recipe =
         include_str!("../../../docs/load-balancing.md").split_once("url http://ADMIN_ADDRESS").unwrap().1;
@@ -196,7 +198,7 @@ fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_toke
     let post = |path: &str| admin_request(&server, "POST", path, None, body).0;
     assert_eq!([post("/load/srs"), post("/load/srs")], [401, 401]);
     assert_eq!(post(&path.replace("TOKEN", "0123456789abcdef/wrong")), 401);
-    // The token is accepted, but the fixture has no load balancing.
+    // The token is accepted, but load balancing is turned off.
     assert_eq!(post(&path.replace("TOKEN", NODE_TOKEN)), 409);
     let prefix = "rejected an SRS heartbeat: ";
     server.wait_for_log(0, &format!("{prefix}load balancing is not enabled"));

@@ -324,19 +324,35 @@ fn find_unit_factor(old: &Inventory, new: &Inventory) -> f64 {
         return 1.0;
     }
 
-    let mut old_capacities = BTreeMap::new();
-    for (cluster, node) in old.nodes().filter(|(cluster, _)| !cluster.is_external()) {
-        old_capacities
-            .extend(cluster.node_capacity(node).map(|capacity| ((cluster.site_key(), &node.key), capacity)));
+    let [old_capacities, new_capacities] = [old, new].map(list_machine_capacities);
+    let mut pairs: Vec<(f64, f64)> = old_capacities
+        .iter()
+        .filter_map(|(name, old)| Some((new_capacities.get(name)? / old, *old)))
+        .collect();
+    pairs.sort_by(|a, b| a.0.total_cmp(&b.0));
+
+    // The median is weighted, because the small machines of another role would otherwise decide it.
+    let mut remaining = pairs.iter().map(|(_, weight)| weight).sum::<f64>() / 2.0;
+    for (ratio, weight) in pairs {
+        remaining -= weight;
+        if remaining <= 0.0 {
+            return ratio;
+        }
     }
-    let ratios = new.nodes().filter_map(|(cluster, node)| {
-        Some(cluster.node_capacity(node)? / old_capacities.get(&(cluster.site_key(), &node.key))?)
-    });
-    let mut ratios: Vec<f64> = ratios.collect();
-    ratios.sort_by(f64::total_cmp);
 
     let total = |inventory: &Inventory| estimate_sizes(inventory).iter().sum::<f64>();
-    ratios.get(ratios.len() / 2).copied().unwrap_or_else(|| total(new) / total(old))
+    total(new) / total(old)
+}
+
+/// Returns each machine's highest capacity in any role, by site and name.
+fn list_machine_capacities(inventory: &Inventory) -> BTreeMap<(&str, &str), f64> {
+    let mut capacities = BTreeMap::new();
+    for (cluster, node) in inventory.nodes().filter(|(cluster, _)| !cluster.is_external()) {
+        let Some(capacity) = cluster.node_capacity(node) else { continue };
+        let highest = capacities.entry((&**cluster.site_key(), &*node.key)).or_insert(capacity);
+        *highest = capacity.max(*highest);
+    }
+    capacities
 }
 
 /// Returns, for each list of the `new` map, the mean rate that its clients have in the `old` one.

@@ -38,7 +38,7 @@ pub mod withdrawal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::legacy;
 use super::text::outage::{AlertText, OutageFacts, deserialize_known_facts};
@@ -329,7 +329,18 @@ impl AlertLabel {
 pub struct AlertKey {
     pub kind: AlertKind,
     /// What is affected. Each label occurs at most once, the most general first.
+    #[serde(deserialize_with = "deserialize_labels")]
     pub labels: Vec<(AlertLabel, Arc<str>)>,
+}
+
+fn deserialize_labels<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<(AlertLabel, Arc<str>)>, D::Error> {
+    let mut labels: Vec<(AlertLabel, Arc<str>)> = Vec::deserialize(deserializer)?;
+    for (_, check) in labels.iter_mut().filter(|(label, _)| *label == AlertLabel::Check) {
+        *check = crate::health::check::migrate_check_key(check).into();
+    }
+    Ok(labels)
 }
 
 impl AlertKey {
