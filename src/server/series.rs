@@ -12,6 +12,7 @@ use crate::context::ServerContext;
 use crate::process::threads::delaying_interval;
 use crate::stats::ServerStats;
 use steerdns_core::base::lock::lock_ignore_poison;
+use steerdns_core::observability::series::sampler::SeriesSampler;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{SERIES_FILE, SeriesFile};
 
@@ -19,16 +20,20 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between saves, which is how much of the graphs a crash can lose.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Loads the saved series, and adds a sample once per second until shutdown. Saves them once per minute and
-/// at shutdown.
-pub(crate) async fn record_series(context: ServerContext) {
-    let ServerContext { snapshot_cell, stats, state_dir, state_writer, mut shutdown, .. } = context;
-    let (file, store, warning) = block_in_place(|| SeriesFile::load(&state_dir));
+/// Loads the saved series before it returns. The task adds a sample once per second until shutdown, and saves the series
+/// once per minute and at shutdown.
+pub(crate) fn resume_series(context: ServerContext) -> impl Future<Output = ()> {
+    let (file, store, warning) = SeriesFile::load(&context.state_dir);
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
 
-    let mut sampler = stats.resume_series(store);
+    let sampler = context.stats.resume_series(store);
+    record_series(context, file, sampler)
+}
+
+async fn record_series(context: ServerContext, file: SeriesFile, mut sampler: SeriesSampler) {
+    let ServerContext { snapshot_cell, stats, state_writer, mut shutdown, .. } = context;
     let saver = Arc::new(SeriesSaver {
         file: Mutex::new(file),
         stats: Arc::clone(&stats),

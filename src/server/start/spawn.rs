@@ -36,7 +36,7 @@ use crate::process::{clock_check, kubernetes};
 use crate::publishing::PublishingTask;
 use crate::requests::PublisherSender;
 use crate::requests::git_sync::GitSyncHandle;
-use crate::series::record_series;
+use crate::series::resume_series;
 use crate::start::early_serve::DnsThreads;
 use crate::stats::ServerStats;
 use crate::traffic::balancer;
@@ -129,6 +129,8 @@ pub(super) fn spawn_tasks(
     let ServerContext { snapshot_cell, stats, requests, audit_log, shutdown, .. } = &context;
     let handle = build_handle(&context, &config, fleet, replace_state);
     control.spawn(track_drains(handle.clone()));
+    // Before the API listens, or its first responses would have empty graphs.
+    let series_recording = resume_series(context.clone());
     let backend = start_admin_backend(&control, &config, &handle, listener_state.addresses());
     restore_status(&context, replace_state);
     let (admin_address, admin_task) =
@@ -201,7 +203,7 @@ pub(super) fn spawn_tasks(
         context: context.clone(),
     };
     let publisher_thread = spawn_dedicated_task("publisher", publishing_task.run(changes))?;
-    let series_task = control.spawn(record_series(context.clone()));
+    let series_task = control.spawn(series_recording);
     Ok(Server {
         addresses,
         admin_address,
