@@ -70,6 +70,7 @@ STAND_INS = {
     "ssh": """
         host=$1; shift
         [ "$host" != git@git.example.com ] || { cd "$SCENARIO/git" && exec sh -c "$*"; }
+        unset STEERDNS_SERVER STEERDNS_TOKEN STEERDNS_CA_FILE
         exec nsenter --net --mount --target "$(cat "$SCENARIO/$host/pid")" env HOST="$host" sh -c "$*"
     """,
     "systemctl": """
@@ -173,6 +174,12 @@ def run_printed(command: str, expected: list[str], host: str | None) -> None:
         time.sleep(0.5)
 
 
+def export_variable(command: str) -> None:
+    """Applies an `export` command to the workstation's later commands, each of which has its own shell."""
+    name = command.removeprefix("export ").partition("=")[0]
+    os.environ[name] = run(f'{command}; printf %s "${name}"')
+
+
 def follow(text: str, host: str | None = None) -> None:
     """Saves the files, runs the commands and publishes the records in a part of the page."""
     for language, block in re.findall(r"```(\w+)\n(.*?)```", text, re.DOTALL):
@@ -184,13 +191,16 @@ def follow(text: str, host: str | None = None) -> None:
         else:
             for step in re.split(r"(?m)^\$ ", block.replace("\\\n", ""))[1:]:
                 command, *expected = step.splitlines()
-                run_printed(command, expected, host)
+                if command.startswith("export "):
+                    export_variable(command)
+                else:
+                    run_printed(command, expected, host)
 
 
 def create_workstation(directory: Path) -> None:
     """Creates the stand-ins, the addresses, the Git repository, and an /etc with the package's user and the resolver."""
     assert os.getpid() == 1, "run this script in its own namespaces, because it hides /etc"
-    for name in "bin", "etc", "etc/steerdns":
+    for name in "bin", "etc", "etc/ssl", "etc/steerdns":
         (directory / name).mkdir()
     (directory / "bin/steerdns").symlink_to(STEERDNS)
     for name, script in STAND_INS.items():
@@ -201,6 +211,7 @@ def create_workstation(directory: Path) -> None:
     os.environ.update(PATH=f"{directory}/bin:/usr/sbin:/usr/bin:/sbin:/bin", HOME=str(directory), SCENARIO=str(directory))
     os.environ.update(EXEC_START=exec_start)
     Path(".gitconfig").write_text("[user]\nname = Ana\nemail = ana@example.com\n[ssh]\nvariant = simple\n")
+    shutil.copy("/etc/ssl/openssl.cnf", "etc/ssl")
     Path("etc/passwd").write_text("steerdns:x:0:0::/var/lib/steerdns:/bin/sh\n")
     Path("etc/group").write_text("steerdns:x:0:\n")
     Path("etc/resolv.conf").write_text(f"nameserver {RESOLVER}\n")
@@ -320,10 +331,9 @@ def verify_second_platform(page: str) -> None:
 
     run("steerdns check --strict --config dns/steerdns.toml")
     run("git -C dns commit --quiet --all --message Grow && git -C dns push --quiet origin HEAD:main")
-    for host in NAMESERVERS:
-        run("steerdns reload", host)
+    run("steerdns reload")
 
-    run_printed("ssh ns1 sudo steerdns status --format text", ["  sin-edge … load …%…", "  fra-edge … load …%…", "…"], None)
+    run_printed("steerdns status --format text", ["  sin-edge … load …%…", "  fra-edge … load …%…", "…"], None)
     wait_until("all probes pass", lambda: {node["verdict"] for node in json.loads(run("steerdns nodes --all --format json", "ns1"))} == {"up"})
     run_printed(find_command(page, "status --check"), ["STEERDNS OK…", "…"], None)
     run_printed(find_command(page, "drill --real"), ["passed", "…"], None)
@@ -337,6 +347,7 @@ def main(directory: Path) -> None:
         page = page.replace(old, new)
     _, install, zones, first, *rest = page.split("\n## ")
     assert "```" not in install
+    secrets, first = first.split("On `ns1`, create")
     create_workstation(directory)
     canaries = start_canaries(first)
     nodes = {name: start_cluster(name) for name in CLUSTERS}
@@ -344,7 +355,7 @@ def main(directory: Path) -> None:
     for host, address in NAMESERVERS.items():
         install_nameserver(host, address)
 
-    follow(zones)
+    follow(zones + secrets)
     follow(first, "ns1")
     repeated = first[: first.index("```console\n$ sudo steerdns fleet init")]
     for host in "ns2", "ns3":
@@ -355,7 +366,7 @@ def main(directory: Path) -> None:
     for address in NAMESERVERS.values():
         assert run(f"dig @{address} +short www.live.example.com CNAME") == "play.live.example.com.\n", address
     assert canary_probes == {(address, canary) for address in NAMESERVERS.values() for canary in canaries}, canary_probes
-    run("steerdns restore --check ns1.tar")
+    run("env -u STEERDNS_SERVER steerdns restore --check ns1.tar")
     wait_until("the drill pages", lambda: bool(paged_outages()))
     assert set(chat_paths) == {"/services/WEBHOOK-SECRET"}, chat_paths
 
