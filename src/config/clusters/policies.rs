@@ -37,6 +37,7 @@ pub struct RawPolicy {
     /// How much faster than the nearest cluster another one must be in `rtt` before measured times replace
     /// estimates.
     pub rtt_margin: Duration,
+    pub cdn_after: Duration,
     /// How a degraded path to a cluster affects its rank; `None`: not at all.
     pub quality: Option<QualityWeight>,
 }
@@ -58,6 +59,7 @@ impl RawPolicy {
             distance,
             rtt: None,
             rtt_margin: Duration::ZERO,
+            cdn_after: Duration::from_millis(70),
             quality: None,
         }
     }
@@ -130,11 +132,12 @@ pub(crate) fn parse_policy_settings(table: &mut TableReader<'_>, key: SpannedVal
             Diagnostic::warning(value.key_span, "`rtt_margin` has no effect without an RTT table");
         table.report(diagnostic.with_hint("add `rtt = \"…\"`, or remove `rtt_margin`"));
     }
+    let cdn_after = table.take_duration("cdn_after");
     let quality = table.take("quality").and_then(|value| parse_quality_weight(&value));
     let share = table.take("share").and_then(|value| parse_share(&value));
     let rules = table.take_list("rule", parse_rule);
     warn_unreachable_rules(&rules, table.diagnostics());
-    RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, quality }
+    RawPolicy { key, clusters, rules, share, spread, ecs, distance, rtt, rtt_margin, cdn_after, quality }
 }
 
 /// Parses `quality`. `{}` selects the defaults.

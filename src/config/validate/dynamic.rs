@@ -388,7 +388,14 @@ fn remap_cluster_ids(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Po
     let share_ids =
         policy.shares.iter_mut().flat_map(|share| &mut share.groups).flat_map(|group| &mut group.clusters);
     let rtt_ids = policy.rtt_rows.iter_mut().map(|row| &mut row.cluster);
-    for id in policy.clusters.iter_mut().chain(rule_ids).chain(share_ids).chain(rtt_ids) {
+    for id in policy
+        .clusters
+        .iter_mut()
+        .chain(&mut policy.overflow_cdns)
+        .chain(rule_ids)
+        .chain(share_ids)
+        .chain(rtt_ids)
+    {
         *id = ids.get(id).copied().unwrap_or(*id);
     }
     policy

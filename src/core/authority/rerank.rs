@@ -372,6 +372,9 @@ impl Reranker {
                 if group.is_minor {
                     base_list = base_list.into_minor();
                 }
+                if list.has_overflow_cdn {
+                    base_list = base_list.with_overflow_cdn();
+                }
                 if is_spread {
                     base_list = base_list.into_spread();
                 }

@@ -31,6 +31,8 @@ pub struct RankedList {
     /// Whether the order is only the default one, because no location, rule or measurement applies to the
     /// list's clients. Never set in a map that gives all clients the same order.
     pub is_unlocated: bool,
+    /// Whether the list has a CDN that is meant for its clients' overflow: see [`cdn_ranks`](super::cdn_ranks).
+    pub has_overflow_cdn: bool,
     /// The number of clusters at the end of the list that its clients cannot reach.
     pub unreachable_count: u16,
     /// The *tier* of each cluster, ascending: a rule ranks it before all clusters of later tiers, whatever they cost.
@@ -397,11 +399,22 @@ impl ListCostSum {
         let mean_path_ms = |total: &CostTotal| {
             if total.path_weight > 0.0 { (total.path_ms / total.path_weight) as f32 } else { f32::INFINITY }
         };
+
+        let mut entries = Vec::new();
+        for (&position, total) in self.order.iter().zip(&self.totals) {
+            entries.push((
+                (ranker.cluster_at(position), mean_path_ms(total)),
+                total.cost_ms / self.segment_count,
+            ));
+        }
+        self.class.cdns.reorder(&mut entries);
+
         RankedList {
             tiers: self.class.tiers(self.order.len()),
-            clusters: self.order.into_iter().map(|position| ranker.cluster_at(position)).collect(),
-            costs_ms: self.totals.iter().map(|total| (total.cost_ms / self.segment_count) as f32).collect(),
-            path_ms: self.totals.iter().map(mean_path_ms).collect(),
+            clusters: entries.iter().map(|((cluster, _), _)| *cluster).collect(),
+            costs_ms: entries.iter().map(|(_, cost_ms)| *cost_ms as f32).collect(),
+            path_ms: entries.iter().map(|((_, path_ms), _)| *path_ms).collect(),
+            has_overflow_cdn: self.class.cdns.has_overflow_cdn,
             allowed: self.class.allowed,
             is_unlocated: self.class.is_unlocated,
             unreachable_count: self.class.unreachable.len() as u16,

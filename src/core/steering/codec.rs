@@ -40,9 +40,17 @@ impl PolicyMap {
     /// Writes everything except the prefix maps.
     fn encode(&self, out: &mut BinaryWriter) {
         out.write_u32(self.lists.len() as u32);
-        for RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count, tiers } in
-            &self.lists
-        {
+        for list in &self.lists {
+            let RankedList {
+                clusters,
+                costs_ms,
+                path_ms,
+                allowed,
+                is_unlocated,
+                has_overflow_cdn,
+                unreachable_count,
+                tiers,
+            } = list;
             out.write_u16(clusters.len() as u16);
             clusters.iter().for_each(|id| out.write_u16(id.0));
             costs_ms.iter().chain(path_ms).for_each(|ms| out.write_u32(ms.to_bits()));
@@ -52,6 +60,7 @@ impl PolicyMap {
                 AllowedClusters::Rule(index) => index + 2,
             });
             out.write_u8((*is_unlocated).into());
+            out.write_u8((*has_overflow_cdn).into());
             out.write_u16(*unreachable_count);
             out.write_u16(tiers.len() as u16);
             out.write_bytes(tiers);
@@ -144,10 +153,20 @@ fn decode_list(reader: &mut BinaryReader<'_>) -> Option<RankedList> {
         code => AllowedClusters::Rule(code - 2),
     };
     let is_unlocated = reader.read_u8()? != 0;
+    let has_overflow_cdn = reader.read_u8()? != 0;
     let unreachable_count = reader.read_u16()?;
     let tier_count = reader.read_u16()?;
     let tiers = reader.read_bytes(tier_count.into())?.into();
-    Some(RankedList { clusters, costs_ms, path_ms, allowed, is_unlocated, unreachable_count, tiers })
+    Some(RankedList {
+        clusters,
+        costs_ms,
+        path_ms,
+        allowed,
+        is_unlocated,
+        has_overflow_cdn,
+        unreachable_count,
+        tiers,
+    })
 }
 
 /// Writes the prefix length, the address length in bytes (4 or 16), and the address.

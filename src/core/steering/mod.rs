@@ -8,6 +8,7 @@
 //! rule_index        client -> the first matching rule
 //! distance          client -> the great-circle or backbone distance to each cluster, and its estimated RTT
 //! table_costs       a client's RTTs in the table -> its costs, if they justify another order than distance
+//! cdn_ranks         where a CDN without a location ranks among the other clusters
 //! ranker            client -> the cost of each cluster, and the class of clients that share its ranked list
 //! rank              one client -> the order of clusters, with reasons
 //! segments, client_classes, subnets, exact_prefixes   the stages of compilation
@@ -37,6 +38,7 @@ pub(crate) mod address_sets;
 pub mod address_weights;
 pub(crate) mod admission;
 pub mod balance;
+mod cdn_ranks;
 pub mod choose;
 pub mod client;
 pub mod client_classes;

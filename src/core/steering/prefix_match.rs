@@ -203,6 +203,8 @@ pub(super) mod tests {
             rtt_rows: Vec::new(),
             learned_table: None,
             rtt_margin: Duration::from_millis(20),
+            overflow_cdns: Vec::new(),
+            cdn_after: Duration::from_millis(70),
             quality: None,
             vantages: [].into(),
         }

@@ -5,6 +5,7 @@
 //!   the RTT table instead, if a cluster beats a nearer one by more than the margin
 //!     the first matching rule: prefer, only
 //!       head: by cost     tail: by distance from the nearest hub, or from the best cluster that no rule lists
+//!         a CDN without a location: after the near clusters
 //!         last: the clusters that the client cannot reach
 //! ```
 
@@ -69,7 +70,7 @@ pub fn rank_clusters(
     let order = ranker.candidate_order(&class);
     ranker.fill_ordered_costs(&class, &order, &client_costs, &mut costs);
 
-    let ranked = order.iter().zip(costs).enumerate().map(|(rank, (&position, cost_ms))| {
+    let ranked = order.iter().zip(&costs).enumerate().map(|(rank, (&position, &cost_ms))| {
         let has_location = inventory.cluster(candidates[position]).location.is_some();
         let distance_km = if has_location { client_costs.distance_km.get(position).copied() } else { None };
         RankedCluster {
@@ -83,7 +84,19 @@ pub fn rank_clusters(
             reason: class.rank_reason(rank, position),
         }
     });
-    ClientRanking { rule, basis: client_costs.basis, order: ranked.collect() }
+
+    let mut entries: Vec<(RankedCluster, f64)> = ranked.zip(costs.iter().copied()).collect();
+    class.cdns.reorder(&mut entries);
+
+    let mut order = Vec::new();
+    for (rank, (mut ranked, cost_ms)) in entries.into_iter().enumerate() {
+        ranked.cost_ms = cost_ms;
+        if class.cdns.is_cdn_at(rank) && matches!(ranked.reason, RankReason::Cost | RankReason::Proximity) {
+            ranked.reason = RankReason::Overflow;
+        }
+        order.push(ranked);
+    }
+    ClientRanking { rule, basis: client_costs.basis, order }
 }
 
 #[cfg(test)]

@@ -8,3 +8,4 @@ pub mod member_set;
 pub mod membership;
 pub mod node_list;
 pub mod succession;
+pub mod traffic;

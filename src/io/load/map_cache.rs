@@ -63,7 +63,7 @@ const LOCATIONS_EXTENSION: &str = "places";
 const AREAS_EXTENSION: &str = "areas";
 const RECORDS_EXTENSION: &str = "records";
 /// The first bytes of a map file. The last byte is the format version.
-const MAP_MAGIC: [u8; 8] = *b"steermp\x08";
+const MAP_MAGIC: [u8; 8] = *b"steermp\x09";
 /// The first bytes of a location table file. The last byte is the format version.
 const LOCATIONS_MAGIC: [u8; 8] = *b"steerpl\x01";
 /// How much of the end of a database is checked for changes. Its metadata, including the build time, is

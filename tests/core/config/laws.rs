@@ -38,6 +38,7 @@ enum Feature {
     Load,
     SlowLoadCheck,
     Cdn,
+    CdnAfter,
     Regions,
     Staging,
     StagingCapacity,
@@ -55,10 +56,12 @@ enum Feature {
 use Feature::*;
 
 /// Each feature, with the beginnings of the facts that it is meant to change.
-const FEATURES: [(Feature, &[&str]); 16] = [
+const FEATURES: [(Feature, &[&str]); 17] = [
     (Load, &["load"]),
     (SlowLoadCheck, &[]),
-    (Cdn, &[]),
+    // Even an idle CDN gets a failed site's clients before another continent does.
+    (Cdn, &["failover", "prediction"]),
+    (CdnAfter, &[]),
     (Regions, &[]),
     (Staging, &[]),
     (StagingCapacity, &[]),
@@ -156,7 +159,10 @@ impl Platform {
     }
 
     fn write_services(&self) -> String {
-        let clusters = format!("clusters = ['sin', 'fra', 'iad'{}]\n", self.text_if(Cdn, ", 'cdn'"));
+        let mut clusters = format!("clusters = ['sin', 'fra', 'iad'{}]\n", self.text_if(Cdn, ", 'cdn'"));
+        if self.has(CdnAfter) && !self.has(Cdn) {
+            clusters += "cdn_after = '5ms'\n";
+        }
         let (mut text, choice) = match self.has(NamedPolicy) {
             true => (format!("[policy.viewers]\n{clusters}"), "policy = 'viewers'\n"),
             false => (String::new(), &*clusters),

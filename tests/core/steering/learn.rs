@@ -143,6 +143,8 @@ fn preferred_clusters(table: &LearnedRttTable) -> Vec<[&'static str; 4]> {
         rtt_rows: table.rows.clone(),
         learned_table: None,
         rtt_margin: Duration::from_millis(5),
+        overflow_cdns: Vec::new(),
+        cdn_after: Duration::ZERO,
         quality: None,
         vantages: [].into(),
     };

@@ -30,6 +30,7 @@ use crate::steering::service::AllDownAction;
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{Cluster, ClusterId, IpFamily};
 use crate::topology::geo::location_table::LocationTable;
+use crate::topology::traffic::Traffic;
 
 /// Tolerance for rounding errors in sums of many shares.
 const ROUNDING_TOLERANCE: f64 = 1e-9;
@@ -312,6 +313,9 @@ impl<'s> ImpactBaseline<'s> {
                 full_before: self.utilization(self.cluster_demand[index], self.capacities[index]),
                 full_at_once: self.utilization(immediate[index], capacities[index]),
                 full_after: self.utilization(settled[index], capacities[index]),
+                traffic_before: self.to_traffic(self.cluster_demand[index], id),
+                traffic_after: self.to_traffic(settled[index], id),
+                is_cdn: plan.inventory.cluster(id).is_external(),
                 is_exempt: self.exempt_clusters.contains(&id),
             });
         }
@@ -382,6 +386,15 @@ impl<'s> ImpactBaseline<'s> {
             capacities[usize::from(id.0)] = capacity_in_rotation(after, *id);
         }
         capacities
+    }
+
+    /// A CDN has the unit of the own clusters.
+    fn to_traffic(&self, demand: f64, id: ClusterId) -> Option<Traffic> {
+        let inventory = &self.before.plan.inventory;
+        let cluster = inventory.cluster(id);
+        let is_speed = cluster.has_link_speed
+            || cluster.is_external() && inventory.clusters.iter().any(|own| own.has_link_speed);
+        Some(Traffic { amount: demand * self.load_per_demand?, is_speed })
     }
 
     fn utilization(&self, demand: f64, capacity: Option<f64>) -> Option<f64> {

@@ -53,14 +53,9 @@ impl ClientFlow {
     }
 }
 
-/// Returns the latency in ms that clients add by moving from cluster `from` to `to`, according to their
-/// preference `list`. Uses the policy's costs if an RTT is unknown, as for a CDN. Returns `None` if the costs
-/// are also unknown, or if either side is not a healthy cluster in the list.
+/// Returns the latency in ms that the clients of `list` add by moving from cluster `from` to `to`. Returns `None` if either
+/// is not a healthy cluster, or its RTT is unknown, as for most CDNs.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
-    if let (Some(from_ms), Some(to_ms)) = (list.rtt_ms(from), list.rtt_ms(to)) {
-        return Some(to_ms - from_ms);
-    }
-    let cost = |id| Some(f64::from(list.costs_ms[list.clusters.iter().position(|other| *other == id)?]));
-    list.costs_ms.iter().any(|cost| *cost > 0.0).then(|| Some(cost(to)? - cost(from)?))?
+    Some(list.rtt_ms(to)? - list.rtt_ms(from)?)
 }

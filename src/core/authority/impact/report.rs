@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use serde::Serialize;
 
 pub use super::percentiles::WeightedPercentiles;
+use crate::topology::traffic::Traffic;
 
 /// The effect of a simulated failure. All shares are 0..=1. Those across services omit the noncritical ones.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -158,6 +159,12 @@ pub struct ClusterLoadImpact {
     pub full_at_once: Option<f64>,
     /// Utilization after rebalancing. Equals `full_at_once` if load balancing is disabled.
     pub full_after: Option<f64>,
+    /// The load before the failure. `null` if no cluster has a capacity.
+    pub traffic_before: Option<Traffic>,
+    /// The load after rebalancing.
+    pub traffic_after: Option<Traffic>,
+    #[serde(skip)]
+    pub is_cdn: bool,
     /// Whether this is a CDN that takes any load, or a cluster of only noncritical services.
     #[serde(skip)]
     pub is_exempt: bool,

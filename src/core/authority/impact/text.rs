@@ -39,6 +39,16 @@ impl ImpactReport {
         if self.services.iter().any(|service| !service.is_critical) {
             text.push_str("; noncritical services are affected, but not counted");
         }
+        for cdn in self
+            .clusters_with_load_change()
+            .filter(|cluster| cluster.is_cdn && cluster.share_after > cluster.share_before)
+        {
+            let share = format_percent(cdn.share_after);
+            let _ = match cdn.traffic_after {
+                Some(traffic) => write!(text, "; {} carries {traffic} ({share} of the demand)", cdn.cluster),
+                None => write!(text, "; {} carries {share} of the demand", cdn.cluster),
+            };
+        }
         if let Some(overloaded) = self
             .overloaded_clusters()
             .max_by(|a, b| a.full_after.unwrap_or(0.0).total_cmp(&b.full_after.unwrap_or(0.0)))

@@ -107,6 +107,8 @@ impl Plan {
             rtt_rows,
             learned_table: _,
             rtt_margin,
+            overflow_cdns: _,
+            cdn_after,
             quality,
             vantages: _,
         } = policy;
@@ -121,6 +123,7 @@ impl Plan {
             "distance": distance.keyword(),
             "measured": rtt_rows.len(),
             "rtt_margin_s": rtt_margin.as_secs_f64(),
+            "cdn_after_s": cdn_after.as_secs_f64(),
             "quality": quality,
         })
     }

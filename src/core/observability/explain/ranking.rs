@@ -355,6 +355,7 @@ fn describe_rank(ranked: &RankedCluster, distance: DistanceModel) -> String {
         }
         RankReason::Proximity => "by distance to the best cluster",
         RankReason::FileOrder => "by configuration order",
+        RankReason::Overflow => "after the near clusters, by `cdn_after`",
         RankReason::Unreachable => "last resort",
     };
 

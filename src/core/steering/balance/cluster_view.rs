@@ -19,6 +19,8 @@ pub(super) struct ClusterView {
     pub is_load_known: bool,
     /// A cluster that reports less than the low watermark keeps its clients, whatever the plan expects.
     pub is_below_low: bool,
+    /// The [predicted](super::forecast) `node_load`; `None` unless the cluster's audience is growing.
+    pub forecast: Option<f64>,
 }
 
 impl ClusterView {

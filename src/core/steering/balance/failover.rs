@@ -5,6 +5,9 @@
 //! fits, in whichever order the pools close. Clusters that close in the same step share the spare capacity that both need,
 //! and do not affect each other elsewhere.
 //!
+//! A CNAME sends all clients of a resolver to one cluster. So while a CDN can take the rest, a neighbor that cannot take everyone
+//! keeps spare capacity for one large resolver. It [fills later](super::move_back), with new connections.
+//!
 //! The [auction](super::auction) places the slots that do not fit, and those whose demand no report has confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +18,9 @@ use super::relief::Headroom;
 use super::settings::{BalanceConfig, PRICE_MAX_MS};
 use super::slot_state::count_fitting_slots;
 use super::working_state::{MoveConstraint, SlotGroup, StepState};
+
+/// The part of a cluster's clients that may be behind one resolver.
+const LARGE_RESOLVER_SHARE: f64 = 0.25;
 
 /// The clients that must leave one cluster.
 #[derive(Default)]
@@ -79,7 +85,7 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
     }
 
     let arrivals: Vec<Vec<f64>> =
-        failovers.values().map(|failover| estimate_arrivals(input, failover, &spare)).collect();
+        failovers.values().map(|failover| estimate_arrivals(input, config, failover, &spare)).collect();
     let totals: Vec<f64> =
         (0..spare.len()).map(|cluster| arrivals.iter().map(|demands| demands[cluster]).sum()).collect();
 
@@ -88,7 +94,7 @@ pub(super) fn divide_failover(input: &BalanceInput<'_>, config: &BalanceConfig, 
         for (index, group) in &failover.groups {
             // The highest slots go farthest, as when they are shed.
             for (rank, count) in
-                divide_group(input, group, failover.demand, &spare, &competing).into_iter().rev()
+                divide_group(input, config, group, failover.demand, &spare, &competing).into_iter().rev()
             {
                 let moved_index = state.move_slots(input, *index, count, rank);
                 state.groups[moved_index as usize].constraint = MoveConstraint::Divided;
@@ -189,14 +195,19 @@ fn compute_other_loads(
 
 /// Returns the demand that each cluster would get if `failover` were the only one. This goes by address space, because
 /// the worst case would let one small list reserve another continent.
-fn estimate_arrivals(input: &BalanceInput<'_>, failover: &Failover, spare: &[f64]) -> Vec<f64> {
+fn estimate_arrivals(
+    input: &BalanceInput<'_>,
+    config: &BalanceConfig,
+    failover: &Failover,
+    spare: &[f64],
+) -> Vec<f64> {
     let competing = vec![0.0; spare.len()];
     let estimate: f64 = failover.groups.iter().map(|(_, group)| group.demand()).sum();
     let scale = if estimate > 0.0 { failover.demand / estimate } else { 0.0 };
 
     let mut arrivals = vec![0.0; spare.len()];
     for (_, group) in &failover.groups {
-        for (rank, count) in divide_group(input, group, failover.demand, spare, &competing) {
+        for (rank, count) in divide_group(input, config, group, failover.demand, spare, &competing) {
             arrivals[input.lists()[group.list as usize].cluster_at(rank)] +=
                 f64::from(count) * group.slot_demand * scale;
         }
@@ -208,6 +219,7 @@ fn estimate_arrivals(input: &BalanceInput<'_>, failover: &Failover, spare: &[f64
 /// of other failovers, are indexed by cluster.
 fn divide_group(
     input: &BalanceInput<'_>,
+    config: &BalanceConfig,
     group: &SlotGroup,
     demand: f64,
     spare: &[f64],
@@ -215,6 +227,7 @@ fn divide_group(
 ) -> Vec<(u8, u32)> {
     let list = &input.lists()[group.list as usize];
     let slot_count = group.slots.count_ones();
+    let has_overflow = input.has_unlimited_overflow(group.list, group.slots);
 
     let mut parts = Vec::new();
     let mut total_spare = 0.0;
@@ -225,12 +238,17 @@ fn divide_group(
             break;
         }
         let cluster = list.cluster_at(rank);
-        if spare[cluster] == 0.0 || input.clusters()[cluster].open_slots(list.pool_kind()) & group.slots == 0
-        {
+        let capacity = &input.clusters()[cluster];
+        let mut usable = spare[cluster];
+        if has_overflow && usable < demand + competing[cluster] {
+            let above_watermark = (1.0 - config.watermarks.middle()) * capacity.capacity();
+            usable -= (LARGE_RESOLVER_SHARE * demand - above_watermark).max(0.0);
+        }
+        if usable <= 0.0 || capacity.open_slots(list.pool_kind()) & group.slots == 0 {
             continue;
         }
 
-        total_spare += spare[cluster];
+        total_spare += usable;
         total_competing += competing[cluster];
         let needed = demand.min(total_spare);
         let share = needed / (needed + total_competing);

@@ -12,7 +12,7 @@ const WHOLE_LIST_MAX: usize = 8;
 /// Programs that read the JSON report find a node's addresses without this key.
 const ADDRESSES_KEY: &str = "addresses";
 /// The keys of an inline policy that have a default.
-const POLICY_KEYS: [&str; 4] = ["distance", "ecs", "rtt_margin", "spread"];
+const POLICY_KEYS: [&str; 5] = ["cdn_after", "distance", "ecs", "rtt_margin", "spread"];
 
 /// An element of a list of tables, such as a rule: its number, and its settings by their keys within the table.
 type NumberedTable = (usize, ObjectSettings);
