@@ -21,8 +21,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use self::support::server_args::{SERVER_ENV_VAR, read_env_var};
 use steerdns_core::authority::plan::input::VERSION;
 use steerdns_core::base::redact::redact_url_credentials;
 use steerdns_core::topology::geo::embedded::BuiltinTable;
@@ -87,6 +88,7 @@ Options:
 {options}
 
 Set STEERDNS_FORMAT to `text` or `json` to change the default output format.
+Set STEERDNS_SERVER and STEERDNS_TOKEN to operate nameservers from another machine.
 ";
 
 /// A nameserver that routes each client to the nearest healthy cluster.
@@ -189,6 +191,14 @@ impl CommandLine {
     /// Parses this process's arguments. Exits if they are invalid or request help.
     pub fn from_env_args() -> CommandLine {
         let matches = setup::completions::apply_format_env(CommandLine::command()).get_matches();
+        if let Some(command) = find_local_only_command(&matches) {
+            _ = report_failure(format_args!(
+                "`{command}` needs the nameserver's disk, but {SERVER_ENV_VAR} is set; run the command on the \
+                 nameserver, and name its steerdns.toml with --config"
+            ));
+            std::process::exit(1);
+        }
+
         CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
@@ -237,6 +247,21 @@ impl CommandLine {
         };
         STDOUT_FAILURE.get().copied().filter(|_| status == ExitCode::SUCCESS).unwrap_or(status)
     }
+}
+
+/// Returns the command's name if it would act on this machine's files, although the environment names a remote server.
+fn find_local_only_command(matches: &ArgMatches) -> Option<&str> {
+    read_env_var(SERVER_ENV_VAR)?;
+    let (name, arguments) = matches.subcommand()?;
+    let is_local_only = match name {
+        "alert" | "backup" | "key" | "restore" => true,
+        "fleet" => arguments.subcommand_name() != Some("remove"),
+        _ => false,
+    };
+
+    let mut levels = std::iter::successors(Some(arguments), |level| Some(level.subcommand()?.1));
+    let has_config = levels.any(|level| level.ids().any(|id| id == "explicit_path"));
+    (is_local_only && !has_config).then_some(name)
 }
 
 fn print_version(verbose: bool) -> ExitCode {

@@ -130,8 +130,8 @@ fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<Option<SuccessorProcess>, String> {
     server.enable_handover();
-    if let Some(admin) = server.admin_address() {
-        tracing::info!("serving the dashboard and API on http://{admin}");
+    if let Some(url) = server.admin_url() {
+        tracing::info!("serving the dashboard and API on {url}");
     }
     // Log "answering on" only after all signal handlers are installed, so that a script can wait for it and
     // then send signals.

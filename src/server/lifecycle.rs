@@ -56,6 +56,12 @@ impl Server {
         &self.addresses
     }
 
+    pub fn admin_url(&self) -> Option<String> {
+        let has_tls =
+            self.config_rx.borrow().admin.as_ref().is_some_and(|admin| admin.value.identity.is_some());
+        Some(format!("{}://{}", if has_tls { "https" } else { "http" }, self.admin_address?))
+    }
+
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.admin_address
     }

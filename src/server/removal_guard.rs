@@ -145,7 +145,7 @@ impl RemovalGuard {
         let RemovalCheck { removals, served, placeholder_port, .. } = check;
         // The nodes of the packaged example are healthy only because the server probes its own admin listener.
         let is_example =
-            config.admin.as_ref().is_some_and(|admin| placeholder_port == Some(admin.listen.port()));
+            config.admin.as_ref().is_some_and(|admin| placeholder_port == Some(admin.value.listen.port()));
         let served = if is_example { Arc::default() } else { served };
 
         let must_hold = config.reload.removal_policy == RemovalPolicy::Hold

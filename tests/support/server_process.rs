@@ -108,9 +108,9 @@ impl ServerProcess {
         let address_list = server.wait_for_log(0, "answering on ");
         server.addresses = address_list.split(", ").map(|address| address.parse().unwrap()).collect();
         let messages = server.log_messages();
-        let admin = messages
-            .iter()
-            .find_map(|message| message.strip_prefix("serving the dashboard and API on http://"));
+        let admin = messages.iter().find_map(|message| {
+            Some(message.strip_prefix("serving the dashboard and API on ")?.split_once("://")?.1)
+        });
         server.admin = admin.map(|address| address.parse().unwrap());
         server
     }

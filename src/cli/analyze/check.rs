@@ -172,10 +172,11 @@ fn check_machine(server: &ServerConfig) -> Vec<Diagnostic> {
 }
 
 fn check_certificate(server: &ServerConfig) -> Option<Diagnostic> {
-    let https = server.https.as_ref()?;
-    let files = https.value.identity.clone()?;
-    let message = CertResolver::new(files.certificate, files.key).reload_if_changed().err()?;
-    Some(Diagnostic::error(https.span.clone(), message))
+    server.tls_identities().find_map(|(_, span, files)| {
+        let message =
+            CertResolver::new(files.certificate.clone(), files.key.clone()).reload_if_changed().err()?;
+        Some(Diagnostic::error(span.clone(), message))
+    })
 }
 
 fn check_fleet_name(server: &ServerConfig) -> Option<Diagnostic> {

@@ -20,7 +20,7 @@ use super::simulation::{SimulationBaseline, skip_expectations};
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
-use crate::cli::{ConfigArgs, print_stderr_line, report_failure, write_stdout};
+use crate::cli::{default_config_path, print_stderr_line, report_failure, write_stdout};
 use steerdns_config::diagnostic::render;
 use steerdns_config::read::{FileSystem, parent_directory};
 use steerdns_config::server::{RemovalPolicy, ServerConfig};
@@ -89,7 +89,7 @@ pub(crate) struct DiffArgs {
     #[arg(long)]
     fail_if_broken: bool,
     #[command(flatten)]
-    config: ConfigArgs,
+    server: ControlClient,
 }
 
 /// One of the two configuration versions being compared, compiled.
@@ -120,8 +120,13 @@ enum VersionRole<'v> {
 }
 
 impl DiffArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(mut self) -> ExitCode {
+        self.server.args.is_config_a_checkout = true;
         self.compare_versions().unwrap_or_else(report_failure)
+    }
+
+    fn config_path(&self) -> PathBuf {
+        self.server.args.explicit_path.clone().unwrap_or_else(default_config_path)
     }
 
     fn compare_versions(&self) -> Result<ExitCode, String> {
@@ -129,10 +134,9 @@ impl DiffArgs {
         let role = VersionRole::New(old.as_earlier_load());
         let mut new = match &self.new {
             Some(new) => self.load_version(new, role)?,
-            None => self.load_files(&self.config.path(), self.tree.as_deref(), local_file_system(), role)?,
+            None => self.load_files(&self.config_path(), self.tree.as_deref(), local_file_system(), role)?,
         };
-        let server = ControlClient::new(self.config.explicit_path.clone());
-        let live = self.live.then(|| LiveServer::fetch(&server)).transpose()?;
+        let live = self.live.then(|| LiveServer::fetch(&self.server)).transpose()?;
 
         // Both versions get the same nodes, so that only the configuration differs.
         let live_nodes = live.as_ref().map(LiveServer::inventory_nodes);
@@ -148,7 +152,8 @@ impl DiffArgs {
         old.add_stored_nodes(&stored);
         new.add_stored_nodes(&stored);
 
-        let weights = if self.live { AnswerWeights::fetch(&server)? } else { AnswerWeights::AddressSpace };
+        let weights =
+            if self.live { AnswerWeights::fetch(&self.server)? } else { AnswerWeights::AddressSpace };
         let overlays = &mut MapOverlays::new(&new.locations);
         let mut change = ChangeReport::new(&old.as_side(), &new.as_side(), weights.by_cluster(), overlays);
         let is_steered_alike =
@@ -224,7 +229,7 @@ impl DiffArgs {
     /// `name` is a directory, a steerdns.toml, or a git revision.
     fn load_version(&self, name: &str, role: VersionRole<'_>) -> Result<ConfigVersion, String> {
         let path = Path::new(name);
-        let config = &self.config.path();
+        let config = &self.config_path();
         let file = config.file_name().ok_or("--config must be the path of a file")?;
         if path.is_dir() {
             return self.load_files(&path.join(file), None, local_file_system(), role);

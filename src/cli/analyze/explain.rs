@@ -62,7 +62,8 @@ pub(crate) struct ExplainArgs {
 }
 
 impl ExplainArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(mut self) -> ExitCode {
+        self.server.args.is_config_a_checkout = !self.down.is_empty();
         if self.qtype.split('/').next().is_some_and(|address| address.parse::<IpAddr>().is_ok()) {
             return report_failure(format!("`{0}` is not a record type; use `--client {0}`", self.qtype));
         }
@@ -92,13 +93,13 @@ impl ExplainArgs {
                 }
                 // A server may be running that this user cannot access. Its answer could differ from one
                 // based on the configuration.
-                Err(ControlError::PermissionDenied(message)) => {
+                Err(ControlError::Denied(message) | ControlError::NoResponse(message)) => {
                     return Err(format!(
                         "{message}; alternatively, use --offline to compute the answer from the \
                          configuration, assuming that all nodes are up"
                     ));
                 }
-                Err(ControlError::Unreachable(message)) => print_stderr_line(format_args!(
+                Err(ControlError::NotRunning(message)) => print_stderr_line(format_args!(
                     "steerdns: {message}\n\
                          steerdns: computing the answer from the configuration, assuming that all nodes \
                          are up"

@@ -27,7 +27,7 @@ impl LiveServer {
     pub(crate) fn fetch_if_running(server: &ControlClient) -> Result<Option<LiveServer>, String> {
         match server.get("/live-state") {
             Ok(reply) => Ok(Some(LiveServer { state: parse_reply(&reply)? })),
-            Err(ControlError::Unreachable(_)) => Ok(None),
+            Err(ControlError::NotRunning(_)) => Ok(None),
             Err(error) => {
                 Err(format!("{error}; alternatively, use --offline to assume that all nodes are up"))
             }

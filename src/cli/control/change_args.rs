@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use crate::cli::support::control_client::{ControlClient, ControlError, extract_outcome};
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::OutputFormat;
-use crate::cli::{encode_query, print_stdout, report_failure};
+use crate::cli::{encode_query, print_stdout, report_failure, write_stdout};
+use steerdns_io::admin::client::AdminEndpoint;
 use steerdns_io::admin::requests::to_query_string;
 
 /// The user, server and output format for a change.
@@ -31,6 +33,14 @@ impl ChangeArgs {
 
     pub(super) fn server(&self) -> &ControlClient {
         &self.server
+    }
+
+    /// `is_local` is the command's --local.
+    pub(super) fn check_scope(&self, is_local: bool) -> Result<(), ControlError> {
+        if is_local {
+            self.server.require_one_server("--local")?;
+        }
+        Ok(())
     }
 
     /// Checks with the running server that `target` matches at least one node.
@@ -68,6 +78,17 @@ impl ChangeArgs {
         match self.format {
             OutputFormat::Json => print_stdout(format_args!("{}\n", reply.trim_end())),
             OutputFormat::Text => print_stdout(format_args!("{}\n", extract_outcome(reply))),
+        }
+    }
+
+    /// Like [`Self::print_outcome`], for one of several nameservers.
+    pub(super) fn print_outcome_of(&self, server: &AdminEndpoint, reply: &str) {
+        let mut json: Map<String, Value> = serde_json::from_str(reply).unwrap_or_default();
+        json.insert("server".into(), server.to_string().into());
+
+        match self.format {
+            OutputFormat::Json => write_stdout(format_args!("{}\n", Value::from(json))),
+            OutputFormat::Text => write_stdout(format_args!("{server}: {}\n", extract_outcome(reply))),
         }
     }
 

@@ -64,6 +64,8 @@ impl ClearOverrideArgs {
     }
 
     fn request_clear(&self, target: &str) -> Result<String, ControlError> {
+        self.change.check_scope(self.here)?;
+
         let request = ClearOverrideRequest {
             target: target.into(),
             here: self.here,

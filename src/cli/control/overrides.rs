@@ -68,6 +68,8 @@ impl SetOverrideArgs {
 
     /// Prompts if the server requires confirmation.
     pub(super) fn request_override(&self, target: &str, verdict: &str) -> Result<String, ControlError> {
+        self.change.check_scope(self.here)?;
+
         let mut request = OverrideRequest {
             target: target.into(),
             verdict: verdict.into(),

@@ -1,12 +1,11 @@
 //! Polls the running server for the commands that have `--wait`.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 
 use crate::cli::block_on;
-use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply, request_text};
+use crate::cli::support::control_client::{ControlClient, ControlError, parse_reply};
 use steerdns_config::text::duration::parse_duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,10 +24,9 @@ pub(super) fn poll_server<T: DeserializeOwned>(
     paths: impl Fn() -> Vec<String>,
     mut find_remaining: impl FnMut(Vec<T>) -> Result<Vec<String>, String>,
 ) -> Result<Vec<String>, String> {
-    let socket = server.socket_path()?;
     let mut last_reply = Instant::now();
     loop {
-        let remaining = match block_on(fetch_replies(&socket, paths()))? {
+        let remaining = match block_on(fetch_replies(server, paths()))? {
             Ok(replies) => {
                 last_reply = Instant::now();
                 let mut entries = Vec::new();
@@ -52,12 +50,12 @@ pub(super) fn poll_server<T: DeserializeOwned>(
     }
 }
 
-async fn fetch_replies(socket: &Path, paths: Vec<String>) -> Result<Vec<String>, ControlError> {
+async fn fetch_replies(server: &ControlClient, paths: Vec<String>) -> Result<Vec<String>, ControlError> {
     let mut replies = Vec::new();
     for path in paths {
-        let request = request_text(socket, "GET", &path, String::new());
+        let request = server.request_text("GET", &path, String::new());
         let Ok(reply) = tokio::time::timeout(REQUEST_TIMEOUT, request).await else {
-            return Err(ControlError::Unreachable("the server is not responding".into()));
+            return Err(ControlError::NoResponse("the server is not responding".into()));
         };
         replies.push(reply?);
     }

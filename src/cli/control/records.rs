@@ -89,7 +89,7 @@ impl RecordsArgs {
     fn fetch_records(&self) -> Result<Vec<ListedRecord>, String> {
         match self.server.get(&format!("/records?{}", to_query_string(&self.record_query()))) {
             Ok(reply) => parse_reply(&reply),
-            Err(ControlError::Unreachable(message)) => {
+            Err(ControlError::NotRunning(message)) => {
                 let (server, plan) = load::ConfigLoader::new(self.server.config_path()?)
                     .load_without_geo_data()
                     .ok_or(message)?;

@@ -3,14 +3,15 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
-use crate::cli::support::control_client::ControlError;
+use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::{print_stderr_line, report_failure};
 use steerdns_io::admin::requests::ReloadRequest;
 
 /// Reload the configuration of the running server.
 ///
 /// If the configuration has errors, prints them and exits with status 1. The server keeps running the last
-/// known good configuration. With `[git]`, also exits with status 1 if the fetch fails.
+/// known good configuration. With `[git]`, also exits with status 1 if the fetch fails. With several URLs,
+/// reloads each nameserver, and exits with status 1 if any fails.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReloadArgs {
     /// Reason to record in the audit log
@@ -36,13 +37,29 @@ impl ReloadArgs {
             who: self.change.operator_name(),
             why: self.why.unwrap_or_default(),
         };
-        match self.change.post("/reload", &request) {
-            Ok(reply) => self.change.print_outcome(&reply),
-            Err(ControlError::Rejected(diagnostics)) => {
-                print_stderr_line(diagnostics.trim_end());
-                report_failure("reload failed; the server is still running the last known good configuration")
+        let body = serde_json::to_string(&request).unwrap_or_default();
+        let endpoints = match self.change.server().endpoints() {
+            Ok(endpoints) => endpoints,
+            Err(error) => return report_failure(error),
+        };
+
+        let mut status = ExitCode::SUCCESS;
+        for endpoint in endpoints {
+            match ControlClient::for_endpoint(endpoint.clone()).send_request("POST", "/reload", body.clone())
+            {
+                Ok(reply) if endpoints.len() == 1 => status = self.change.print_outcome(&reply),
+                Ok(reply) => self.change.print_outcome_of(endpoint, &reply),
+                Err(ControlError::Rejected(diagnostics)) => {
+                    print_stderr_line(diagnostics.trim_end());
+                    let subject =
+                        if endpoints.len() == 1 { "the server".into() } else { format!("`{endpoint}`") };
+                    status = report_failure(format_args!(
+                        "reload failed; {subject} is still running the last known good configuration"
+                    ));
+                }
+                Err(error) => status = report_failure(error),
             }
-            Err(error) => report_failure(error),
         }
+        status
     }
 }

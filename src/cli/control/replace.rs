@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use super::change_args::ChangeArgs;
 use super::polling::parse_timeout;
-use crate::cli::support::control_client::{connect_error, request_json};
-use crate::cli::{block_on, report_failure};
+use crate::cli::report_failure;
+use crate::cli::support::control_client::{ControlError, parse_reply};
 use steerdns_core::base::time::duration_to_millis;
-use steerdns_io::admin::control::{CallError, call_server};
 use steerdns_io::admin::requests::ReplaceRequest;
 use steerdns_io::admin::responses::{ReplaceState, ReplaceStatus};
 
@@ -62,28 +61,40 @@ impl ReplaceArgs {
     /// Starts a handover to a new server process, and polls whichever process is serving until the handover
     /// has ended.
     fn request_handover(&self) -> Result<ReplaceStatus, String> {
-        // The path is read only once, because steerdns.toml may have errors or change during the handover.
-        let socket = self.change.server().socket_path()?;
-        if let Err(error) = block_on(call_server(&socket, "GET", "/replace", String::new()))? {
-            // Only a server that lacks the route rejects this request.
-            if let CallError::Io(error) = error {
-                return Err(connect_error(&socket, &error).into());
-            }
-            let outcome =
-                "the running version of steerdns does not support `replace`; restart the server instead";
-            return Ok(ReplaceStatus { state: ReplaceState::Unsupported, outcome: outcome.into(), pid: 0 });
+        let server = self.change.server();
+        if server.is_remote() {
+            return Err(
+                "`replace` starts a program on the nameserver, so it does not work remotely; run it there"
+                    .into(),
+            );
         }
+
+        match server.get("/replace") {
+            Ok(_) => {}
+            // Only a server that lacks the route rejects this request.
+            Err(ControlError::Rejected(_)) => {
+                let outcome =
+                    "the running version of steerdns does not support `replace`; restart the server instead";
+                return Ok(ReplaceStatus {
+                    state: ReplaceState::Unsupported,
+                    outcome: outcome.into(),
+                    pid: 0,
+                });
+            }
+            Err(error) => return Err(error.into()),
+        }
+
         let request = ReplaceRequest {
             timeout_ms: self.timeout.map(duration_to_millis),
             who: self.change.operator_name(),
             why: self.why.clone().unwrap_or_default(),
         };
-        let body = serde_json::to_string(&request).unwrap_or_default();
-        let mut status: ReplaceStatus = block_on(request_json(&socket, "POST", "/replace", body))??;
+        let mut status: ReplaceStatus = parse_reply(&self.change.post("/replace", &request)?)?;
+
         let mut failed_polls = 0;
         while status.state == ReplaceState::Running {
             std::thread::sleep(POLL_INTERVAL);
-            match block_on(request_json::<ReplaceStatus>(&socket, "GET", "/replace", String::new()))? {
+            match server.get_typed("/replace") {
                 Ok(latest) => (status, failed_polls) = (latest, 0),
                 Err(_) if failed_polls < MAX_FAILED_POLLS => failed_polls += 1,
                 Err(message) => return Err(format!("the server stopped during the handover: {message}")),

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
+use crate::cli::report_failure;
 use steerdns_io::admin::requests::RollbackRequest;
 
 /// Roll the configuration back to an earlier Git commit.
@@ -32,6 +33,10 @@ pub(crate) struct RollbackArgs {
 
 impl RollbackArgs {
     pub(crate) fn run(self) -> ExitCode {
+        if let Err(error) = self.change.check_scope(self.here) {
+            return report_failure(error);
+        }
+
         let who = self.change.operator_name();
         let request = RollbackRequest {
             here: self.here,

@@ -4,6 +4,7 @@
 use std::process::ExitCode;
 
 use super::change_args::ChangeArgs;
+use crate::cli::report_failure;
 use steerdns_io::admin::requests::WithdrawalRequest;
 
 /// Withdraw this nameserver from anycast or a load balancer.
@@ -21,6 +22,10 @@ pub(crate) struct WithdrawArgs {
 
 impl WithdrawArgs {
     pub(crate) fn run(self) -> ExitCode {
+        if let Err(error) = self.change.server().require_one_server("`withdraw`") {
+            return report_failure(error);
+        }
+
         let request = WithdrawalRequest { who: self.change.operator_name(), why: self.why };
         self.change.post_and_print("/withdrawal", &request)
     }
@@ -40,6 +45,10 @@ pub(crate) struct AnnounceArgs {
 
 impl AnnounceArgs {
     pub(crate) fn run(self) -> ExitCode {
+        if let Err(error) = self.change.server().require_one_server("`announce`") {
+            return report_failure(error);
+        }
+
         let request =
             WithdrawalRequest { who: self.change.operator_name(), why: self.why.unwrap_or_default() };
         self.change.delete_and_print("/withdrawal", &request)

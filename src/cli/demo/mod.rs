@@ -27,7 +27,6 @@ use super::{report_failure, write_stdout};
 use crate::cli::support::running_demos::running_demo_configs;
 use steerdns_config::clusters::selectors::resolve_selector;
 use steerdns_config::diagnostic::Diagnostic;
-use steerdns_config::server::admin::AdminConfig;
 use steerdns_config::server::logs::{LogFormat, LogLevel};
 use steerdns_config::validate::ValidatedConfig;
 use steerdns_core::health::overrides::NodeSelector;
@@ -120,8 +119,8 @@ impl DemoArgs {
                 } else if !has_ipv6 {
                     validated.server.listen.retain(SocketAddr::is_ipv4);
                 }
-                if let Some(listen) = self.admin {
-                    validated.server.admin = Some(AdminConfig { listen, allowed_hosts: Vec::new() });
+                if let Some((listen, admin)) = self.admin.zip(validated.server.admin.as_mut()) {
+                    admin.value.listen = listen;
                 }
             };
             let mut reading = ConfigLoader {

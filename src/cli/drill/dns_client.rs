@@ -12,10 +12,10 @@ use steerdns_core::dns::wire::client;
 use steerdns_core::dns::wire::edns::ClientSubnet;
 use steerdns_core::dns::wire::name::Name;
 use steerdns_core::dns::zone::record::rtype;
+use steerdns_io::admin::remote::RemoteServer;
 use steerdns_io::admin::responses::DrillTestQuery;
 use steerdns_io::probe::dns::exchange_over_tcp;
 
-/// The response timeout. It is short because the server is on this machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_ALIASES: usize = 4;
 /// The response code for a name outside the server's zones.
@@ -58,6 +58,7 @@ impl DrillQuery {
 /// the drill.
 pub(crate) struct DrillClient {
     server: SocketAddr,
+    is_local: bool,
     stream: Option<TcpStream>,
     id: u16,
 }
@@ -66,7 +67,29 @@ impl DrillClient {
     /// Connects from the server's own IP address, because the server chose the queries for a resolver at that
     /// address.
     pub(crate) fn new(server: SocketAddr) -> DrillClient {
-        DrillClient { server, stream: None, id: 0 }
+        DrillClient { server, is_local: true, stream: None, id: 0 }
+    }
+
+    /// Prefers the hostname of `remote` to the address of its DNS `listener`, which may be private or anycast.
+    pub(crate) async fn connect_remotely(
+        remote: &RemoteServer,
+        listener: SocketAddr,
+    ) -> Result<DrillClient, String> {
+        let mut addresses = remote.resolve(listener.port()).await.map_err(|error| error.to_string())?;
+        if !listener.ip().is_loopback() {
+            addresses.push(listener);
+        }
+
+        for server in addresses {
+            if let Ok(Ok(stream)) = timeout(QUERY_TIMEOUT, TcpStream::connect(server)).await {
+                return Ok(DrillClient { server, is_local: false, stream: Some(stream), id: 0 });
+            }
+        }
+        Err(format!(
+            "cannot measure the drill, because TCP port {} of `{remote}` is unreachable from this machine; run the \
+             drill on the nameserver",
+            listener.port()
+        ))
     }
 
     /// Retries once on a new connection. Returns `None` if there is no response, or if it leads to no addresses.
@@ -113,7 +136,8 @@ impl DrillClient {
         self.id = self.id.wrapping_add(1);
         let stream = match &mut self.stream {
             Some(stream) => stream,
-            none => none.insert(connect_from_same_ip(self.server).await?),
+            none if self.is_local => none.insert(connect_from_same_ip(self.server).await?),
+            none => none.insert(TcpStream::connect(self.server).await?),
         };
         exchange_over_tcp(stream, message.encode_with_id(self.id.to_be_bytes())).await
     }

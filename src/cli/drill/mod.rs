@@ -108,7 +108,9 @@ pub(crate) enum DrillError {
 
 impl DrillArgs {
     /// Returns exit status 2 for a usage error.
-    pub(super) fn run(self) -> ExitCode {
+    pub(super) fn run(mut self) -> ExitCode {
+        self.server.args.is_config_a_checkout = !self.real.is_requested();
+
         let failure = |message: String| {
             _ = report_failure(&message);
             DrillRunOutcome { faults: vec![message], ..DrillRunOutcome::default() }

@@ -2,7 +2,6 @@
 
 use std::io::{self, BufRead, IsTerminal, Write as _};
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use serde_json::json;
@@ -12,13 +11,14 @@ use super::dns_client::{DrillClient, DrillQuery};
 use super::report::{DrillQueryStats, LiveDrillReport, RECOVERY_TIMEOUT};
 use super::scheduled::DrillRunOutcome;
 use crate::cli::shutdown::StopSignals;
-use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::ImpactFormat;
 use crate::cli::{print_stderr, print_stderr_line, write_stdout};
 use steerdns_core::base::text::format_count;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::steering::slots::SLOTS;
+use steerdns_io::admin::client::AdminEndpoint;
 use steerdns_io::admin::requests::{DrillRequest, StopDrillRequest, to_query_string};
 use steerdns_io::admin::responses::{DrillDescription, DrillState, DrillStatus, DrillTestQuery};
 use steerdns_server::DRILL_POLL_INTERVAL;
@@ -65,7 +65,7 @@ impl LiveDrillArgs {
         kill: &[NodeSelector],
         format: ImpactFormat,
     ) -> Result<DrillRunOutcome, DrillError> {
-        let socket = server.socket_path()?;
+        let endpoint = server.require_one_server("`drill --real`").map_err(String::from)?;
         let kill = kill.iter().map(ToString::to_string).collect();
         let request = DrillRequest {
             kill,
@@ -75,7 +75,7 @@ impl LiveDrillArgs {
             force: self.force,
             dry: true,
         };
-        let report = crate::cli::block_on(self.execute_drill(&socket, request))??;
+        let report = crate::cli::block_on(self.execute_drill(server, endpoint, request))??;
         write_stdout(match format {
             ImpactFormat::Json => serde_json::to_string_pretty(&report).unwrap_or_default() + "\n",
             ImpactFormat::Text | ImpactFormat::Markdown => report.to_text(),
@@ -92,18 +92,25 @@ impl LiveDrillArgs {
     /// arrives.
     async fn execute_drill(
         &self,
-        socket: &Path,
+        server: &ControlClient,
+        endpoint: &AdminEndpoint,
         request: DrillRequest,
     ) -> Result<LiveDrillReport, DrillError> {
-        let socket = DrillControl(socket.to_owned());
-        let preview = socket.start_drill(&request).await?;
+        let preview = start_drill(server, &request).await?;
+        let listener = preview
+            .query_addr
+            .ok_or_else(|| "the server did not report its DNS listen address".to_owned())?;
+        let client = match endpoint {
+            AdminEndpoint::Socket(_) => DrillClient::new(listener),
+            AdminEndpoint::Remote(remote) => DrillClient::connect_remotely(remote, listener).await?,
+        };
         if !self.yes && !confirm_drill(&preview, &self.length)? {
             return Err(DrillError::Canceled);
         }
 
         // Catch signals only from here on, because Ctrl-C at the prompt must terminate the program.
         let mut signals = StopSignals::new()?;
-        let mut monitor = DrillMonitor::new(&preview)?;
+        let mut monitor = DrillMonitor::new(&preview, client);
         tokio::select! {
             () = monitor.find_affected_answers() => {}
             () = signals.recv() => return Err(DrillError::Canceled),
@@ -111,7 +118,7 @@ impl LiveDrillArgs {
 
         let who = request.who.clone();
         let why = request.why.clone();
-        let description = socket.start_drill(&DrillRequest { dry: false, ..request }).await?;
+        let description = start_drill(server, &DrillRequest { dry: false, ..request }).await?;
         monitor.started_at = Instant::now();
         let id = description.id.ok_or_else(|| {
             DrillError::Failed("invalid response from the server: missing drill `id`".into())
@@ -126,14 +133,14 @@ impl LiveDrillArgs {
             let poll = async {
                 tick.tick().await;
                 monitor.send_queries(status.state == DrillState::Over).await;
-                socket.request_status("GET", &path).await
+                server.request_json("GET", &path, String::new()).await
             };
             // Ctrl-C stops the drill even while the server is slow to respond.
             let latest = tokio::select! {
                 reply = poll => reply?,
                 () = signals.recv() => {
                     interrupted = true;
-                    socket.request_status("DELETE", &path).await?
+                    server.request_json("DELETE", &path, String::new()).await?
                 }
             };
 
@@ -147,17 +154,8 @@ impl LiveDrillArgs {
     }
 }
 
-/// A client for the drill routes on the control socket.
-struct DrillControl(PathBuf);
-
-impl DrillControl {
-    async fn start_drill(&self, request: &DrillRequest) -> Result<DrillDescription, String> {
-        request_json(&self.0, "POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
-    }
-
-    async fn request_status(&self, method: &str, path: &str) -> Result<DrillStatus, String> {
-        request_json(&self.0, method, path, String::new()).await
-    }
+async fn start_drill(server: &ControlClient, request: &DrillRequest) -> Result<DrillDescription, String> {
+    server.request_json("POST", "/drill", serde_json::to_string(request).unwrap_or_default()).await
 }
 
 fn confirm_drill(preview: &DrillDescription, length: &str) -> Result<bool, String> {
@@ -211,8 +209,7 @@ struct DrillMonitor {
 }
 
 impl DrillMonitor {
-    fn new(description: &DrillDescription) -> Result<DrillMonitor, String> {
-        let server = description.query_addr.ok_or("the server did not report its DNS listen address")?;
+    fn new(description: &DrillDescription, client: DrillClient) -> DrillMonitor {
         let new_stats = |test_query: &DrillTestQuery| {
             let query = DrillQuery::parse(test_query)?;
             Some(DrillQueryStats {
@@ -227,16 +224,16 @@ impl DrillMonitor {
                 query,
             })
         };
-        Ok(DrillMonitor {
+        DrillMonitor {
             started_at: Instant::now(),
             failed_addresses: description
                 .addresses
                 .iter()
                 .filter_map(|address| address.parse().ok())
                 .collect(),
-            client: DrillClient::new(server),
+            client,
             queries: description.queries.iter().filter_map(new_stats).collect(),
-        })
+        }
     }
 
     /// Repeats each query until its answer contains an address that the drill will fail. Answers rotate

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::monitor::alert::{send_test_alert, warn_if_not_loaded};
-use crate::cli::monitor::report::{HistoryCollection, read_server_config};
+use crate::cli::monitor::report::{HistoryCollection, HistorySource};
 use crate::cli::monitor::report_period::{ParsedPeriod, parse_period};
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::{print_stderr_line, report_failure};
@@ -130,6 +130,12 @@ impl ScheduledDrillArgs {
 
 /// Fails if there are no receivers.
 fn send_test_alerts(server: &ControlClient) -> Result<Vec<AlertTestResult>, String> {
+    if server.is_remote() {
+        return Err(
+            "--test-alerts needs the receivers' secrets on the nameserver's disk; run the drill there".into(),
+        );
+    }
+
     let config = server.config_path()?;
     let (alerting, server) = load::read_alert_config(config)
         .map_err(|diagnostics| render::render_diagnostics(&diagnostics, render::DiagnosticFormat::Short))?;
@@ -208,14 +214,14 @@ fn collect_report_data(
     since_ms: u64,
     outcome: &DrillRunOutcome,
 ) -> Result<IncidentReport, String> {
-    let server = read_server_config(server)?;
+    let source = HistorySource::find(server)?;
     let started_at = Instant::now();
     loop {
         let mut histories = HistoryCollection::new(ReportPeriod {
             since_ms,
             until_ms: duration_to_millis(unix_now()).max(since_ms),
         });
-        histories.add_local(&server)?;
+        histories.add_own(&source)?;
         let report_data = histories.merge();
         let is_ongoing = report_data
             .failures
@@ -226,7 +232,7 @@ fn collect_report_data(
                 .iter()
                 .any(|moved| !moved.ended && moved.key.why == DisplacementReason::Drill);
         if !is_ongoing || outcome.is_canceled || started_at.elapsed() > HISTORY_TIMEOUT {
-            return histories.add_fleet(&server).map(|()| histories.merge());
+            return histories.add_fleet(&source).map(|()| histories.merge());
         }
         std::thread::sleep(HISTORY_POLL_INTERVAL);
     }

@@ -14,6 +14,7 @@ use steerdns_core::base::text::format_list;
 use steerdns_core::observability::alert::delivery::receiver::{AlertReceiver, DeliveryMethod};
 use steerdns_core::observability::alert::text::message;
 use steerdns_core::observability::status::ServerStatus;
+use steerdns_io::admin::client::AdminEndpoint;
 use steerdns_io::admin::control;
 use steerdns_io::clock::unix_now;
 use steerdns_io::load;
@@ -105,9 +106,9 @@ impl AlertTestArgs {
 /// Prints a warning if a server is running in `state_dir` without one of the tested `receivers`, or with
 /// settings that are older than the file `config`.
 pub(crate) fn warn_if_not_loaded(config: &Path, state_dir: &Path, receivers: &[&str]) {
-    let socket = control::socket_path(state_dir);
+    let socket = AdminEndpoint::Socket(control::socket_path(state_dir));
     let fetch_status = || -> Option<ServerStatus> {
-        let reply = control::call_server(&socket, "GET", "/status", String::new());
+        let reply = socket.call("GET", "/status", String::new());
         let text = crate::cli::block_on(async { tokio::time::timeout(SERVER_TIMEOUT, reply).await });
         serde_json::from_str(&text.ok()?.ok()?.ok()?).ok()
     };

@@ -51,7 +51,7 @@ impl AuditArgs {
             Ok(reply) => {
                 serde_json::from_str(&reply).map_err(|_| "invalid JSON response from the server".into())
             }
-            Err(ControlError::Unreachable(_)) => {
+            Err(ControlError::NotRunning(_)) => {
                 let server =
                     load::read_server_config(self.server.config_path()?).map_err(format_full_diagnostics)?;
                 let entries = state::read_audit_entries(&server.state, self.last);

@@ -1,18 +1,16 @@
 //! `steerdns events`: lists or follows the running server's events.
 
 use std::io::{self, IsTerminal, Write};
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::support::control_client::{ControlClient, connect_error};
+use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::output::OutputFormat;
 use crate::cli::support::status_text::json_str;
 use crate::cli::support::table::{format_table, is_color_enabled};
 use crate::cli::{print_stdout, report_failure};
-use steerdns_io::admin::control;
 use steerdns_io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
 
 /// How long --follow waits before it reconnects after the server stops.
@@ -52,23 +50,29 @@ impl EventsArgs {
             let events: Vec<Value> = events.into_iter().filter(|event| self.should_show(event)).collect();
             return print_stdout(self.format_events(&events[events.len().saturating_sub(self.last)..]));
         }
-        let socket = match self.server.socket_path() {
-            Ok(socket) => socket,
-            Err(message) => return report_failure(message),
-        };
-        match crate::cli::block_on(self.follow_events(&socket, format!("/events?last={}", self.last))) {
+
+        match crate::cli::block_on(self.follow_events(format!("/events?last={}", self.last))) {
             Ok(Ok(())) => ExitCode::SUCCESS,
             Ok(Err(message)) | Err(message) => report_failure(message),
         }
     }
 
     /// Reconnects as needed, until standard output is closed.
-    async fn follow_events(&self, socket: &Path, mut path: String) -> Result<(), String> {
+    async fn follow_events(&self, mut path: String) -> Result<(), String> {
         let mut is_stdout_open = true;
         let mut has_received = false;
         while is_stdout_open {
+            let endpoint = match self.server.select_endpoint().await {
+                Ok(endpoint) => endpoint,
+                Err(error) if !has_received => return Err(error.into()),
+                Err(_) => {
+                    tokio::time::sleep(RECONNECT_DELAY).await;
+                    continue;
+                }
+            };
+
             let current_path = path.clone();
-            let stream = control::follow_events(socket, &current_path, |event| {
+            let stream = endpoint.follow_events(&current_path, |event| {
                 let Ok(event) = serde_json::from_str::<Value>(event) else { return true };
                 path = format!("/events?after={}", event["id"]);
                 has_received = true;
@@ -80,10 +84,11 @@ impl EventsArgs {
                     write!(out, "{}", self.format_events(&[event])).and_then(|()| out.flush()).is_ok();
                 is_stdout_open
             });
-            match stream.await {
-                Err(error) if !has_received => {
-                    return Err(connect_error(socket, &error).into());
-                }
+
+            match stream.await.map_err(|error| self.server.record_error(endpoint, error)) {
+                Err(ControlError::NoResponse(_)) => tokio::time::sleep(RECONNECT_DELAY).await,
+                Err(ControlError::Denied(message)) if self.server.is_remote() => return Err(message),
+                Err(error) if !has_received => return Err(error.into()),
                 _ if is_stdout_open => tokio::time::sleep(RECONNECT_DELAY).await,
                 _ => {}
             }

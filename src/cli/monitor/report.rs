@@ -7,10 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::report_period::{ParsedPeriod, parse_period};
-use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::control_client::{ControlClient, parse_reply};
 use crate::cli::support::output::format_full_diagnostics;
-use crate::cli::{encode_query, print_stderr_line, print_stdout, report_failure, report_usage_error};
+use crate::cli::{
+    block_on, encode_query, print_stderr_line, print_stdout, report_failure, report_usage_error,
+};
 use steerdns_config::server::ServerConfig;
 use steerdns_config::tables::csv;
 use steerdns_config::text::file_kind::FileKind;
@@ -22,6 +26,7 @@ use steerdns_core::observability::history::report::IncidentReport;
 use steerdns_core::observability::history::report_text::build_report_document;
 use steerdns_core::observability::history::server_log::ServerLog;
 use steerdns_core::observability::status::ServerStatus;
+use steerdns_io::admin::client::AdminEndpoint;
 use steerdns_io::admin::control;
 use steerdns_io::admin::dashboard::render_report_html;
 use steerdns_io::clock::unix_now;
@@ -107,20 +112,60 @@ impl ReportArgs {
         if self.only {
             return self.with.iter().try_for_each(|path| histories.add_path(path)).map(|()| histories);
         }
-        let server = read_server_config(&self.server)?;
-        histories.add_local(&server)?;
+
+        if self.here && self.server.is_remote() {
+            self.server.require_one_server("--local")?;
+        }
+        let source = HistorySource::find(&self.server)?;
+        match &source {
+            HistorySource::Local(server) if !has_history(server) => {
+                if self.with.is_empty() {
+                    return Err(format!(
+                        "no history found in `{}`, because no nameserver has run here; name one with --server or \
+                         STEERDNS_SERVER, or pass its history to --with",
+                        server.state.display()
+                    ));
+                }
+            }
+            _ => histories.add_own(&source)?,
+        }
+
         self.with.iter().try_for_each(|path| histories.add_path(path))?;
         if !self.here {
-            histories.add_fleet(&server)?;
+            histories.add_fleet(&source)?;
         }
         Ok(histories)
     }
 }
 
-/// Best effort, because an error in steerdns.toml may be the incident being reported.
-pub(crate) fn read_server_config(server: &ControlClient) -> Result<ServerConfig, String> {
-    let read = load::read_server_config_lenient(server.config_path()?);
-    read.map(|(server, _)| server).map_err(format_full_diagnostics)
+/// The nameserver whose history is read directly, and that fetches those of its fleet.
+pub(crate) enum HistorySource {
+    /// This machine, where the server need not be running.
+    Local(Box<ServerConfig>),
+    Remote(AdminEndpoint),
+}
+
+impl HistorySource {
+    pub(crate) fn find(server: &ControlClient) -> Result<HistorySource, String> {
+        if server.is_remote() {
+            return Ok(HistorySource::Remote(block_on(server.select_endpoint())??.clone()));
+        }
+
+        // Best effort, because an error in steerdns.toml may be the incident being reported.
+        let (config, _) = load::read_server_config_lenient(server.config_path()?).map_err(|diagnostics| {
+            format!(
+                "{}no history found; name a nameserver with --server or --config",
+                format_full_diagnostics(diagnostics)
+            )
+        })?;
+        Ok(HistorySource::Local(Box::new(config)))
+    }
+}
+
+/// `Err` counts as `true`, so that reading the history reports the error.
+fn has_history(server: &ServerConfig) -> bool {
+    let exists = |name: &str| server.state.join(name).try_exists().unwrap_or(true);
+    exists(HISTORY_DIR) || exists(state::AUDIT_FILE) || control::is_server_reachable(&server.state)
 }
 
 /// The server histories for one report period.
@@ -141,15 +186,13 @@ impl HistoryCollection {
     }
 
     /// Also adds audit log entries that the history lacks.
-    pub(crate) fn add_local(&mut self, server: &ServerConfig) -> Result<(), String> {
-        let page = state::read_history_page(&server.state.join(HISTORY_DIR), self.period, 0, usize::MAX)?;
-        let mut log = ServerLog::parse(&history_server_name(server), page.lines.as_bytes());
-        if control::is_server_reachable(&server.state) {
-            mark_running(&mut log);
-        }
+    pub(crate) fn add_own(&mut self, source: &HistorySource) -> Result<(), String> {
+        let (mut log, audit) = match source {
+            HistorySource::Local(server) => read_local_logs(server, self.period)?,
+            HistorySource::Remote(endpoint) => fetch_remote_logs(endpoint, self.period)?,
+        };
+
         // The audit log is on disk before a command returns, so it may have changes that the history lost.
-        let audit = state::read_audit_entries(&server.state, usize::MAX);
-        let audit = audit.map_err(|error| format!("cannot read the audit log: {error}"))?;
         let recorded = log.entries.iter().filter_map(|entry| match &entry.event {
             HistoryEvent::Change(change) => Some((entry.ms, change.without_details())),
             _ => None,
@@ -197,34 +240,36 @@ impl HistoryCollection {
         Ok(())
     }
 
-    /// Adds the peers' histories that are not collected yet. The local server fetches them concurrently.
-    pub(crate) fn add_fleet(&mut self, server: &ServerConfig) -> Result<(), String> {
-        if server.fleet.is_none() {
-            return Ok(());
-        }
-
-        let socket = control::socket_path(&server.state);
-        let period = self.period;
-        let status =
-            crate::cli::block_on(request_json::<ServerStatus>(&socket, "GET", "/status", String::new()))?;
-        let names: Vec<String> = match status.as_ref().ok().and_then(ServerStatus::parse_fleet) {
-            Some(fleet) if fleet.outside.is_none() => {
-                fleet.servers.into_iter().map(|other| other.server).collect()
-            }
-            _ => state::read_fleet_state(&server.state)
-                .unwrap_or_default()
-                .members
-                .keys()
-                .map(ToString::to_string)
-                .collect(),
+    /// Adds the peers' histories that are not collected yet. The server of `source` fetches them concurrently.
+    pub(crate) fn add_fleet(&mut self, source: &HistorySource) -> Result<(), String> {
+        let endpoint = match source {
+            HistorySource::Local(server) if server.fleet.is_none() => return Ok(()),
+            HistorySource::Local(server) => AdminEndpoint::Socket(control::socket_path(&server.state)),
+            HistorySource::Remote(endpoint) => endpoint.clone(),
         };
 
+        let status = ControlClient::for_endpoint(endpoint.clone()).get_typed::<ServerStatus>("/status");
+        let fleet = status.as_ref().ok().and_then(ServerStatus::parse_fleet);
+        let names: Vec<String> = match (fleet, source) {
+            (Some(fleet), _) if fleet.outside.is_none() => {
+                fleet.servers.into_iter().map(|other| other.server).collect()
+            }
+            (_, HistorySource::Local(server)) => {
+                let members = state::read_fleet_state(&server.state).unwrap_or_default().members;
+                members.keys().map(ToString::to_string).collect()
+            }
+            (_, HistorySource::Remote(_)) => return status.map(drop),
+        };
+
+        let period = self.period;
         let fetches = names.into_iter().filter(|name| !self.has_server(name)).map(|name| {
-            let socket = socket.clone();
+            let endpoint = endpoint.clone();
             let is_running = status.is_ok();
             async move {
                 let log = if is_running {
-                    fetch_peer_history(&socket, &name, period).await
+                    fetch_history(&endpoint, Some(&name), period)
+                        .await
+                        .map(|lines| parse_running(&name, &lines))
                 } else {
                     Err("the local server is not running".into())
                 };
@@ -232,8 +277,7 @@ impl HistoryCollection {
             }
         });
         let fetches: Vec<_> = fetches.collect();
-        let mut replies =
-            crate::cli::block_on(async { tokio::task::JoinSet::from_iter(fetches).join_all().await })?;
+        let mut replies = block_on(async { tokio::task::JoinSet::from_iter(fetches).join_all().await })?;
         replies.sort_by(|a, b| a.0.cmp(&b.0));
 
         for (name, log) in replies {
@@ -256,35 +300,68 @@ impl HistoryCollection {
     }
 }
 
+/// Returns the history and the audit log.
+fn read_local_logs(server: &ServerConfig, period: ReportPeriod) -> Result<(ServerLog, Vec<Value>), String> {
+    let name = history_server_name(server);
+    let page = state::read_history_page(&server.state.join(HISTORY_DIR), period, 0, usize::MAX)?;
+    let log = if control::is_server_reachable(&server.state) {
+        parse_running(&name, &page.lines)
+    } else {
+        ServerLog::parse(&name, page.lines.as_bytes())
+    };
+
+    let audit = state::read_audit_entries(&server.state, usize::MAX);
+    Ok((log, audit.map_err(|error| format!("cannot read the audit log: {error}"))?))
+}
+
+/// Returns the history and the audit log.
+fn fetch_remote_logs(
+    endpoint: &AdminEndpoint,
+    period: ReportPeriod,
+) -> Result<(ServerLog, Vec<Value>), String> {
+    let client = ControlClient::for_endpoint(endpoint.clone());
+    let status: ServerStatus = client.get_typed("/status")?;
+    let name = status.parse_fleet().map(|fleet| fleet.server).or(status.server);
+
+    let lines = block_on(fetch_history(endpoint, None, period))?;
+    let lines = lines.map_err(|error| format!("cannot fetch the history from `{endpoint}`: {error}"))?;
+    let audit = client.get_typed(&format!("/audit?last={}", u32::MAX))?;
+    Ok((parse_running(name.as_deref().unwrap_or("steerdns"), &lines), audit))
+}
+
 /// Appends a heartbeat at the current time, so that the time since the last entry does not count as a gap.
-fn mark_running(log: &mut ServerLog) {
+fn parse_running(server: &str, lines: &str) -> ServerLog {
+    let mut log = ServerLog::parse(server, lines.as_bytes());
     let last = log.entries.last().map_or(0, |last| last.ms);
     log.entries
         .push(HistoryEntry { ms: duration_to_millis(unix_now()).max(last), event: HistoryEvent::Alive });
+    log
 }
 
-async fn fetch_peer_history(socket: &Path, server: &str, period: ReportPeriod) -> Result<ServerLog, String> {
+/// Returns the lines of the fleet's `member`, or else of the server at `endpoint`.
+async fn fetch_history(
+    endpoint: &AdminEndpoint,
+    member: Option<&str>,
+    period: ReportPeriod,
+) -> Result<String, String> {
     let [since, until] =
         [period.since_ms, period.until_ms].map(|ms| format_rfc3339(Duration::from_millis(ms)));
+
     let mut lines = String::new();
     let mut next = Some(0);
     while let Some(offset) = next
         && lines.len() as u64 <= 2 * MAX_HISTORY_BYTES
     {
-        let params = encode_query([
-            ("server", server),
-            ("since", &since),
-            ("until", &until),
-            ("from", &offset.to_string()),
-        ]);
-        let page: HistoryPage =
-            request_json(socket, "GET", &format!("/history?{params}"), String::new()).await?;
+        let from = offset.to_string();
+        let params = [("since", &*since), ("until", &until), ("from", &from)];
+        let query = encode_query(params.into_iter().chain(member.map(|name| ("server", name))));
+        let reply = endpoint.call("GET", &format!("/history?{query}"), String::new()).await;
+
+        let page: HistoryPage = parse_reply(&reply.map_err(|error| error.to_string())?)?;
         lines += &page.lines;
         next = page.next;
     }
-    let mut log = ServerLog::parse(server, lines.as_bytes());
-    mark_running(&mut log);
-    Ok(log)
+    Ok(lines)
 }
 
 /// Reads a file, or standard input for `-`, and converts it to UTF-8 without a byte order mark.

@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::cli::report_failure;
-use crate::cli::support::control_client::{ControlClient, request_json};
+use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::screen::AlternateScreen;
 use crate::cli::support::status_text::{self, answer_counts, json_str};
 use crate::cli::support::table::{format_table, is_color_enabled};
@@ -50,11 +50,12 @@ impl TopArgs {
     }
 
     async fn run_display_loop(self) -> Result<(), String> {
-        let socket = self.server.socket_path()?;
         let fetch_sample = async || {
-            let status = request_json(&socket, "GET", "/status", String::new()).await?;
-            let events =
-                request_json(&socket, "GET", &format!("/events?last={EVENT_COUNT}"), String::new()).await?;
+            let status = self.server.request_json("GET", "/status", String::new()).await?;
+            let events = self
+                .server
+                .request_json("GET", &format!("/events?last={EVENT_COUNT}"), String::new())
+                .await?;
             Ok::<StatusSample, String>(StatusSample { time: Instant::now(), status, events })
         };
 

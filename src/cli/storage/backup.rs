@@ -82,7 +82,7 @@ impl BackupArgs {
         if let Some(key) = &summary.omitted_tls_key {
             let key = key.display();
             report += &format!(
-                "skipped the `[https]` certificate and key because one or both files cannot be read \
+                "skipped the TLS certificate and key because one or both files cannot be read \
                  (key file: `{key}`)\n"
             );
         }

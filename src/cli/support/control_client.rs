@@ -1,79 +1,92 @@
-//! Finds the running server, and sends requests to its control socket.
+//! Sends a command's requests to the running server, and fails over between several nameservers.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::de::DeserializeOwned;
+use tokio::task::JoinSet;
 
-use super::output::format_full_diagnostics;
-use super::running_demos::{is_example_config, running_demo_configs};
-use crate::cli::print_stderr_line;
-use crate::cli::{PACKAGED_CONFIG_DIR, default_config_path};
-use steerdns_config::diagnostic::has_errors;
-use steerdns_io::admin::control::{self, CallError};
+use super::running_demos::running_demo_configs;
+use super::server_args::ServerArgs;
+use crate::cli::{block_on, print_stderr_line};
+use steerdns_core::observability::status::{FleetStatus, ServerStatus};
+use steerdns_io::admin::client::{AdminEndpoint, CallError};
 use steerdns_io::admin::responses::ChangeOutcome;
-use steerdns_io::load;
 
-/// Selects the running server that a command connects to.
+/// The connection to the control socket, or to the first of several admin listeners that responds.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ControlClient {
-    /// The path of steerdns.toml.
-    #[arg(
-        long = "config",
-        value_name = "FILE",
-        help = "Path to the server's steerdns.toml [default: ./steerdns.toml, then \
-                /etc/steerdns/steerdns.toml, then the running demo's configuration]"
-    )]
-    explicit_path: Option<PathBuf>,
-    /// The path that was given or found.
+    #[command(flatten)]
+    pub(crate) args: ServerArgs,
     #[arg(skip)]
-    config: OnceCell<PathBuf>,
+    endpoints: OnceCell<Vec<AdminEndpoint>>,
+    /// How often an endpoint has failed. They take turns, so this also selects the current one.
+    #[arg(skip)]
+    failures: Cell<usize>,
+    /// Whether the current endpoint has responded.
+    #[arg(skip)]
+    is_alive: Cell<bool>,
+    #[arg(skip)]
+    has_checked_fleet: Cell<bool>,
+}
+
+/// Why a request to the running server failed. Each variant holds the message for the operator.
+#[derive(derive_more::Display)]
+pub(crate) enum ControlError {
+    /// No local server was found, or its connection broke. A command may use the local files instead.
+    NotRunning(String),
+    /// No remote server responded, or the outcome of a change is unknown.
+    NoResponse(String),
+    /// This user, token or URL has no access.
+    Denied(String),
+    /// The server rejected the request.
+    Rejected(String),
+    /// The server would accept the request if it were confirmed.
+    Unconfirmed(String),
 }
 
 impl ControlClient {
-    /// `config` is the path of steerdns.toml, or `None` for the default. Does not connect yet.
-    pub(crate) fn new(config: Option<PathBuf>) -> ControlClient {
-        ControlClient { explicit_path: config, config: OnceCell::new() }
+    pub(crate) fn for_endpoint(endpoint: AdminEndpoint) -> ControlClient {
+        ControlClient { endpoints: vec![endpoint].into(), ..ControlClient::default() }
     }
 
-    /// Fails if several demos are running, and --config does not select one.
     pub(crate) fn config_path(&self) -> Result<&Path, String> {
-        if let Some(cached) = self.config.get() {
-            return Ok(cached);
-        }
-        let config = match &self.explicit_path {
-            Some(explicit_path) => explicit_path.clone(),
-            None => discover_config()?,
-        };
-        Ok(self.config.get_or_init(|| config))
+        self.args.config_path()
     }
 
-    /// Returns the path of the control socket. If steerdns.toml now has errors, prints them and continues,
-    /// because the server is still running its last good configuration.
-    pub(crate) fn socket_path(&self) -> Result<PathBuf, String> {
-        let config = self.config_path()?;
-        if self.explicit_path.is_none() && !config.exists() {
-            return Err(format!(
-                "no server found: there is no steerdns.toml in the current directory or in \
-                 {PACKAGED_CONFIG_DIR}, and no demo is running. Use --config to specify your server's \
-                 configuration, or run `steerdns demo`"
-            ));
+    pub(crate) fn is_remote(&self) -> bool {
+        self.args.remote_urls().is_some()
+    }
+
+    pub(crate) fn endpoints(&self) -> Result<&[AdminEndpoint], ControlError> {
+        if let Some(endpoints) = self.endpoints.get() {
+            return Ok(endpoints);
         }
-        let (server, diagnostics) =
-            load::read_server_config_lenient(config).map_err(format_full_diagnostics)?;
-        if has_errors(&diagnostics) {
-            print_stderr_line(format_args!(
-                "{}steerdns: continuing despite these errors, because the server may still be running the \
-                 last known good configuration",
-                format_full_diagnostics(&diagnostics)
-            ));
+
+        let to_error = if self.is_remote() { ControlError::Denied } else { ControlError::NotRunning };
+        let endpoints = self.args.find_endpoints().map_err(to_error)?;
+        Ok(self.endpoints.get_or_init(|| endpoints))
+    }
+
+    /// Fails if there are several URLs. `subject` is the command or flag that applies to one nameserver.
+    pub(crate) fn require_one_server(&self, subject: &str) -> Result<&AdminEndpoint, ControlError> {
+        match self.endpoints()? {
+            [endpoint] => Ok(endpoint),
+            several => Err(ControlError::Denied(format!(
+                "{subject} applies to one nameserver, but {} URLs are set; select one, as in `--server {}`",
+                several.len(),
+                several[0]
+            ))),
         }
-        Ok(control::socket_path(&server.state))
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<String, ControlError> {
         self.send_request("GET", path, String::new())
+    }
+
+    pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        parse_reply(&self.get(path)?)
     }
 
     /// Blocks until the server replies, and returns the reply body.
@@ -83,72 +96,136 @@ impl ControlClient {
         path: &str,
         body: String,
     ) -> Result<String, ControlError> {
-        let socket = self.socket_path().map_err(ControlError::Unreachable)?;
-        crate::cli::block_on(request_text(&socket, method, path, body)).map_err(ControlError::Unreachable)?
+        block_on(self.request_text(method, path, body)).map_err(ControlError::NoResponse)?
     }
 
-    pub(crate) fn get_typed<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        parse_reply(&self.get(path)?)
+    pub(crate) async fn request_json<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        body: String,
+    ) -> Result<T, String> {
+        parse_reply(&self.request_text(method, path, body).await?)
     }
-}
 
-/// Returns the steerdns.toml to use when --config is not given. A customized `./steerdns.toml` always wins,
-/// whether or not its server is running.
-///
-/// The unmodified example from a checkout, or the file in `/etc/steerdns`, is used if this user can reach its
-/// server. Otherwise, this returns the file of the running `steerdns demo`, or the default path if there is
-/// no demo. Fails if several demos are running.
-fn discover_config() -> Result<PathBuf, String> {
-    let default_path = default_config_path();
-    let exists = default_path.exists();
-    let is_example = is_example_config(&default_path);
-    let is_custom = exists && !default_path.starts_with(PACKAGED_CONFIG_DIR) && !is_example;
-    if is_custom || exists && is_server_reachable(&default_path) {
-        return Ok(default_path);
-    }
-    let demos = running_demo_configs();
-    match &demos[..] {
-        [] => Ok(default_path),
-        [demo] => {
-            if exists && !is_example {
-                print_stderr_line(format_args!(
-                    "steerdns: the current user cannot connect to the server configured in `{}`; using the \
-                     running demo instead",
-                    default_path.display()
-                ));
+    /// Repeats a request on the next nameserver, unless it is a change that the last one may have received.
+    pub(crate) async fn request_text(
+        &self,
+        method: &str,
+        path: &str,
+        body: String,
+    ) -> Result<String, ControlError> {
+        let is_change = method != "GET";
+        if is_change {
+            self.require_one_fleet().await?;
+        }
+
+        let mut attempts_left = self.endpoints()?.len();
+        loop {
+            let endpoint = self.select_endpoint().await?;
+            let error = match endpoint.call(method, path, body.clone()).await {
+                Ok(reply) => return Ok(reply),
+                Err(CallError::NoResponse(error)) if is_change => {
+                    self.skip_endpoint();
+                    return Err(ControlError::NoResponse(format!(
+                        "the outcome is unknown, because `{endpoint}` did not reply to the change ({error}); see \
+                         `steerdns status` and `steerdns audit` before you repeat the command"
+                    )));
+                }
+                Err(error) => error,
+            };
+
+            attempts_left -= 1;
+            let error = self.record_error(endpoint, error);
+            if attempts_left == 0 || !matches!(error, ControlError::NoResponse(_)) {
+                return Err(error);
             }
-            Ok(demo.clone())
-        }
-        several => {
-            let flags: Vec<String> =
-                several.iter().map(|demo| format!("\n  --config {}", demo.display())).collect();
-            Err(format!("{} demos are running; select one with:{}", several.len(), flags.join("")))
         }
     }
-}
 
-/// Returns whether a server is running with this steerdns.toml, and this user may send it commands.
-fn is_server_reachable(config: &Path) -> bool {
-    let server = load::read_server_config_lenient(config).ok();
-    server.is_some_and(|(server, _)| control::is_server_reachable(&server.state))
-}
+    /// Returns the current endpoint, or else the next one that responds.
+    pub(crate) async fn select_endpoint(&self) -> Result<&AdminEndpoint, ControlError> {
+        let endpoints = self.endpoints()?;
+        let mut errors = Vec::new();
 
-/// Returns the `outcome` of a JSON reply, or an empty string if there is none.
-pub(crate) fn extract_outcome(reply: &str) -> String {
-    serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
-}
+        while errors.len() < endpoints.len() {
+            let endpoint = &endpoints[self.failures.get() % endpoints.len()];
+            if !self.is_alive.get()
+                && let Err(error) = endpoint.check_liveness().await
+            {
+                errors.push(self.record_error(endpoint, error).to_string());
+                continue;
+            }
 
-/// Why a request to the running server failed. Each variant holds the message for the operator.
-#[derive(derive_more::Display)]
-pub(crate) enum ControlError {
-    /// No server was found, or the connection broke.
-    Unreachable(String),
-    /// This user may not open the socket, so a server may be running.
-    PermissionDenied(String),
-    /// The server rejected the request.
-    Rejected(String),
-    /// The server would accept the request if it were confirmed.
-    Unconfirmed(String),
+            for error in errors {
+                print_stderr_line(format_args!("steerdns: {error}; using `{endpoint}` instead"));
+            }
+            self.is_alive.set(true);
+            return Ok(endpoint);
+        }
+        Err(ControlError::NoResponse(errors.join("\n")))
+    }
+
+    /// Converts the `error` of the current `endpoint`, and moves on to the next one if it did not respond.
+    pub(crate) fn record_error(&self, endpoint: &AdminEndpoint, error: CallError) -> ControlError {
+        match error {
+            CallError::Unreachable(error) | CallError::NoResponse(error) => {
+                self.skip_endpoint();
+                describe_connection_error(endpoint, &error)
+            }
+            CallError::Unauthenticated(message) => ControlError::Denied(format!(
+                "`{endpoint}` denied access: {message}; commands read the token from STEERDNS_TOKEN or --token-file"
+            )),
+            CallError::Denied(message) => {
+                ControlError::Denied(format!("`{endpoint}` denied access: {message}"))
+            }
+            CallError::Rejected(message) => ControlError::Rejected(message),
+            CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),
+        }
+    }
+
+    fn skip_endpoint(&self) {
+        self.failures.update(|count| count + 1);
+        self.is_alive.set(false);
+    }
+
+    /// A change goes to one nameserver, which must therefore replicate it to those of the other URLs. One that does not
+    /// respond cannot be checked, and must not block the change.
+    async fn require_one_fleet(&self) -> Result<(), ControlError> {
+        let endpoints = self.endpoints()?;
+        if endpoints.len() == 1 || self.has_checked_fleet.get() {
+            return Ok(());
+        }
+
+        let status = Box::pin(self.request_text("GET", "/status", String::new())).await?;
+        let fleet = parse_fleet(&status);
+        let current = self.select_endpoint().await?;
+
+        let mut requests = JoinSet::new();
+        for other in endpoints.iter().skip(self.failures.get() + 1).cloned() {
+            requests.spawn(async move { (other.call("GET", "/status", String::new()).await, other) });
+        }
+        for (reply, other) in requests.join_all().await {
+            let Ok(reply) = reply else { continue };
+            let is_member = fleet.as_ref().zip(parse_fleet(&reply)).is_some_and(|(fleet, other)| {
+                fleet.servers.iter().any(|member| member.server == other.server)
+            });
+            if !is_member {
+                return Err(ControlError::Denied(format!(
+                    "`{current}` and `{other}` are not members of one fleet, so only one of them would get the \
+                     change; nothing was changed. Run the command for each with --server, or see `steerdns fleet`"
+                )));
+            }
+        }
+
+        if fleet.is_none() {
+            print_stderr_line(format_args!(
+                "steerdns: `{current}` is not in a fleet, so the other nameservers will not get this change"
+            ));
+        }
+        self.has_checked_fleet.set(true);
+        Ok(())
+    }
 }
 
 impl From<ControlError> for String {
@@ -157,38 +234,27 @@ impl From<ControlError> for String {
     }
 }
 
-pub(crate) async fn request_json<T: DeserializeOwned>(
-    socket: &Path,
-    method: &str,
-    path: &str,
-    body: String,
-) -> Result<T, String> {
-    parse_reply(&request_text(socket, method, path, body).await?)
-}
-
-pub(crate) async fn request_text(
-    socket: &Path,
-    method: &str,
-    path: &str,
-    body: String,
-) -> Result<String, ControlError> {
-    control::call_server(socket, method, path, body).await.map_err(|error| match error {
-        CallError::Io(error) => connect_error(socket, &error),
-        CallError::Rejected(message) => ControlError::Rejected(message),
-        CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),
-    })
+/// Returns the `outcome` of a JSON reply, or an empty string if there is none.
+pub(crate) fn extract_outcome(reply: &str) -> String {
+    serde_json::from_str::<ChangeOutcome>(reply).unwrap_or_default().outcome
 }
 
 pub(crate) fn parse_reply<T: DeserializeOwned>(reply: &str) -> Result<T, String> {
     serde_json::from_str(reply).map_err(|_| "the server's response is not in the expected JSON format".into())
 }
 
-/// If a demo is running, the message says how to reach it.
-pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
-    let display_path = socket.display();
+/// Returns `None` unless the server of `status` is a member of a fleet.
+fn parse_fleet(status: &str) -> Option<FleetStatus> {
+    parse_reply::<ServerStatus>(status).ok()?.parse_fleet().filter(|fleet| fleet.outside.is_none())
+}
+
+fn describe_connection_error(endpoint: &AdminEndpoint, error: &io::Error) -> ControlError {
+    if let AdminEndpoint::Remote(_) = endpoint {
+        return ControlError::NoResponse(format!("cannot connect to `{endpoint}`: {error}"));
+    }
     if error.kind() == io::ErrorKind::PermissionDenied {
-        return ControlError::PermissionDenied(format!(
-            "permission denied for the control socket `{display_path}`: use sudo, or run this command as the \
+        return ControlError::Denied(format!(
+            "permission denied for the control socket `{endpoint}`: use sudo, or run this command as the \
              server's user"
         ));
     }
@@ -197,5 +263,5 @@ pub(crate) fn connect_error(socket: &Path, error: &io::Error) -> ControlError {
         Some(demo) => format!("to connect to the running demo, use --config {}", demo.display()),
         None => "check that the server is running with this configuration".into(),
     };
-    ControlError::Unreachable(format!("cannot connect to `{display_path}`: {error}; {hint}"))
+    ControlError::NotRunning(format!("cannot connect to `{endpoint}`: {error}; {hint}"))
 }

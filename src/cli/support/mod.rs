@@ -5,5 +5,6 @@ pub(crate) mod offline_change;
 pub(crate) mod output;
 pub(crate) mod running_demos;
 pub(crate) mod screen;
+pub(crate) mod server_args;
 pub(crate) mod status_text;
 pub(crate) mod table;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::https::{TlsIdentityFiles, take_tls_identity};
 use crate::diagnostic::Diagnostic;
 use crate::document::{ConfigValue, SpannedValue, TableReader};
 use crate::server::access::{RawAdminAccess, parse_admin_access};
@@ -17,6 +18,8 @@ pub struct AdminConfig {
     /// Lowercase host names that requests may use, in addition to IP addresses, `localhost` and the NSID.
     /// Other names are rejected to prevent DNS rebinding.
     pub allowed_hosts: Vec<String>,
+    /// `None` for plain HTTP.
+    pub identity: Option<TlsIdentityFiles>,
 }
 
 /// Stores the token settings in `access`. `listen` must differ from the addresses in `dns_listen`. Returns
@@ -25,21 +28,26 @@ pub(super) fn parse_admin(
     mut table: TableReader<'_>,
     dns_listen: &[SpannedValue<SocketAddr>],
     access: &mut RawAdminAccess,
-) -> Option<AdminConfig> {
+) -> Option<SpannedValue<AdminConfig>> {
     let diagnostics = table.diagnostics();
     let value = table.take_required("listen");
     let allowed_hosts = table.take_list("names", parse_host_name);
+    let identity = take_tls_identity(&mut table);
+    let span = table.span().clone();
     *access = parse_admin_access(&mut table);
     table.finish();
     let value = value?;
     let address = parse_listen_address(&value)?;
+
+    let is_exposed = address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none();
+    let is_protected = identity.is_some() && access.read_policy == ReadPolicy::Token;
     if let Some(conflict) = dns_listen.iter().find(|socket| socket.value == address && address.port() != 0) {
         let message = format!("admin address `{address}` is already used for DNS queries");
         diagnostics.push(
             Diagnostic::error(value.span, message)
                 .with_related(conflict.span.clone(), "DNS listen address defined here"),
         );
-    } else if address.ip().is_unspecified() || unroutable_prefix_len(address.ip()).is_none() {
+    } else if is_exposed && !is_protected {
         let message = match access.read_policy {
             ReadPolicy::Token => {
                 format!("API tokens sent to `{address}` are not encrypted and can be intercepted")
@@ -54,10 +62,11 @@ pub(super) fn parse_admin(
                 )
             }
         };
-        let hint = "listen on a loopback or private address, or restrict access with a firewall";
+        let hint =
+            "listen on a private address, use a firewall, or set `certificate`, `key` and `read = \"token\"`";
         diagnostics.push(Diagnostic::warning(value.span, message).with_hint(hint));
     }
-    Some(AdminConfig { listen: address, allowed_hosts })
+    Some(SpannedValue { value: AdminConfig { listen: address, allowed_hosts, identity }, span })
 }
 
 /// Parses a host name without a port, and lowercases it.

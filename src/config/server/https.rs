@@ -63,6 +63,27 @@ pub struct TlsIdentityFiles {
     pub key: PathBuf,
 }
 
+/// Parses `certificate` and `key`.
+pub(super) fn take_tls_identity(table: &mut TableReader<'_>) -> Option<TlsIdentityFiles> {
+    let certificate = table.take("certificate").and_then(|value| value.parse_path());
+    let key = table.take("key").and_then(|value| value.parse_path());
+
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => {
+            Some(TlsIdentityFiles { certificate: certificate.value, key: key.value })
+        }
+        (Some(unpaired), None) | (None, Some(unpaired)) => {
+            let diagnostic = Diagnostic::error(unpaired.span, "`certificate` and `key` must be set together");
+            table.report(
+                diagnostic
+                    .with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
+            );
+            None
+        }
+        (None, None) => None,
+    }
+}
+
 /// Returns `None` if there is no listen address.
 pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<HttpsConfig>> {
     let diagnostics = table.diagnostics();
@@ -91,59 +112,43 @@ pub(super) fn parse_https(mut table: TableReader<'_>) -> Option<SpannedValue<Htt
     let proxies = take_prefix_list(&mut table, "proxies");
     let client_header = table.take("client_header").and_then(|value| value.parse_enum(&ClientHeader::ALL));
 
-    let mut path = |key| table.take(key).and_then(|value| value.parse_path());
-    let identity = match (path("certificate"), path("key")) {
-        (Some(certificate), Some(key)) => {
-            Some(TlsIdentityFiles { certificate: certificate.value, key: key.value })
-        }
-        (Some(unpaired), None) | (None, Some(unpaired)) => {
-            let diagnostic = Diagnostic::error(unpaired.span, "`certificate` and `key` must be set together");
+    let has_identity_keys = table.peek("certificate").is_some() || table.peek("key").is_some();
+    let identity = take_tls_identity(&mut table);
+    if !has_identity_keys {
+        let tls_listener = dot.first().or(doq.first());
+        if let Some(tls_listener) = tls_listener {
+            let diagnostic = Diagnostic::error(
+                tls_listener.span.clone(),
+                "DNS over TLS and DNS over QUIC require a certificate",
+            );
             diagnostics.push(
                 diagnostic
                     .with_hint("for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`"),
             );
-            None
         }
-        (None, None) => {
-            let tls_listener = dot.first().or(doq.first());
-            if let Some(tls_listener) = tls_listener {
-                let diagnostic = Diagnostic::error(
-                    tls_listener.span.clone(),
-                    "DNS over TLS and DNS over QUIC require a certificate",
-                );
-                diagnostics.push(
-                    diagnostic.with_hint(
-                        "for example, `certificate = \"fullchain.pem\"` and `key = \"privkey.pem\"`",
-                    ),
-                );
-            }
-            let public_listener = listen.iter().find(|address| {
-                address.value.ip().is_unspecified() || unroutable_prefix_len(address.value.ip()).is_none()
-            });
-            if let Some(public_listener) = public_listener
-                && tls_listener.is_none()
-            {
-                let message = format!(
-                    "`{}` serves plain HTTP, which is intended only for use behind a TLS-terminating proxy",
-                    public_listener.value
-                );
-                let hint =
-                    "set `certificate` and `key`, or listen on an address that only the proxy can reach";
-                diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
-            } else if let Some(listener) = listen.first()
-                && tls_listener.is_none()
-                && proxies.is_empty()
-            {
-                let message = "`proxies` is empty, but a listener without `certificate` must run behind a \
+        let public_listener = listen.iter().find(|address| {
+            address.value.ip().is_unspecified() || unroutable_prefix_len(address.value.ip()).is_none()
+        });
+        if let Some(public_listener) = public_listener
+            && tls_listener.is_none()
+        {
+            let message = format!(
+                "`{}` serves plain HTTP, which is intended only for use behind a TLS-terminating proxy",
+                public_listener.value
+            );
+            let hint = "set `certificate` and `key`, or listen on an address that only the proxy can reach";
+            diagnostics.push(Diagnostic::warning(public_listener.span.clone(), message).with_hint(hint));
+        } else if let Some(listener) = listen.first()
+            && tls_listener.is_none()
+            && proxies.is_empty()
+        {
+            let message = "`proxies` is empty, but a listener without `certificate` must run behind a \
                                TLS-terminating proxy; all clients will appear to have the proxy's address";
-                let diagnostic = Diagnostic::warning(listener.span.clone(), message);
-                diagnostics.push(
-                    diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"),
-                );
-            }
-            None
+            let diagnostic = Diagnostic::warning(listener.span.clone(), message);
+            diagnostics
+                .push(diagnostic.with_hint("add the proxy's address, such as `proxies = [\"127.0.0.1\"]`"));
         }
-    };
+    }
 
     let (max_per_client, max_connections) = take_connection_limits(&mut table);
     let listen_is_empty = listen.is_empty();

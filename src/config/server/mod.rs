@@ -87,7 +87,7 @@ pub struct ServerConfig {
     /// The resolvers for external targets; empty means the system resolvers.
     pub resolvers: Vec<SocketAddr>,
     /// The admin listener, which serves `/metrics` and `/status`, if any.
-    pub admin: Option<AdminConfig>,
+    pub admin: Option<SpannedValue<AdminConfig>>,
     /// The tokens of the admin listener.
     pub access: RawAdminAccess,
     /// The repository that provides zones, databases and geofeeds; `None` if they are local files.
@@ -113,8 +113,17 @@ impl ServerConfig {
         self.nsid.clone().unwrap_or_else(|| "steerdns".into())
     }
 
-    pub fn tls_identity(&self) -> Option<&TlsIdentityFiles> {
-        self.https.as_ref()?.value.identity.as_ref()
+    /// Returns the certificates of the listeners, each with the name and span of its table.
+    pub fn tls_identities(&self) -> impl Iterator<Item = (&'static str, &SourceSpan, &TlsIdentityFiles)> {
+        let https = self
+            .https
+            .as_ref()
+            .and_then(|https| Some(("`[https]`", &https.span, https.value.identity.as_ref()?)));
+        let admin = self
+            .admin
+            .as_ref()
+            .and_then(|admin| Some(("`[admin]`", &admin.span, admin.value.identity.as_ref()?)));
+        https.into_iter().chain(admin)
     }
 
     /// Returns the files that hold TSIG secrets, cookie secrets, admin tokens and check secrets.
@@ -200,7 +209,7 @@ impl ServerConfig {
             ("`[udp]`", *udp != other.udp),
             ("`[tcp]`", *tcp != other.tcp),
             ("`[https]`", without_span(https) != without_span(&other.https)),
-            ("`[admin]`", *admin != other.admin),
+            ("`[admin]`", without_span(admin) != without_span(&other.admin)),
             ("`log.format`", log.format != other.log.format),
             ("`[fleet]`", without_span(fleet) != without_span(&other.fleet)),
             ("`[git]`", without_span(git) != without_span(&other.git)),
@@ -564,7 +573,7 @@ mod tests {
             server.tcp,
             TcpConfig { idle_timeout: Duration::from_secs(10), max_per_client: 32, max_connections: 1024 }
         );
-        assert_eq!((server.edns_size, server.admin), (1232, None));
+        assert_eq!((server.edns_size, server.admin.is_none()), (1232, true));
         assert_eq!((server.log, server.dnstap), (LogConfig::default(), None));
         assert_eq!(format!("{:?}", server.explain_allow), "[127.0.0.0/8, ::1/128]");
         assert_eq!(
@@ -615,8 +624,12 @@ mod tests {
         assert_eq!(server.reload, reload);
         let names = vec!["sin-ns1.example.com".to_owned()];
         assert_eq!(
-            server.admin,
-            Some(AdminConfig { listen: "127.0.0.1:9353".parse().unwrap(), allowed_hosts: names })
+            server.admin.map(|admin| admin.value),
+            Some(AdminConfig {
+                listen: "127.0.0.1:9353".parse().unwrap(),
+                allowed_hosts: names,
+                identity: None
+            })
         );
     }
 }

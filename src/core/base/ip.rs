@@ -9,7 +9,7 @@ pub fn unspecified_address(ip: IpAddr) -> IpAddr {
 
 /// Returns whether an address is public: not private, loopback, link-local or multicast. Documentation
 /// addresses count as public.
-pub(crate) fn is_public(ip: IpAddr) -> bool {
+pub fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(v4) => {
             // RFC 6890: "this network", shared address space, protocol assignments, benchmarking, multicast

@@ -1,6 +1,5 @@
 //! Identifies the sender of an admin request and checks that the request is allowed.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,7 +11,11 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::backend::{AuditActor, SharedBackend};
 use super::problem::ApiError;
+use super::token_auth::HttpClient;
 use steerdns_core::authority::plan::access::AdminRole;
+
+/// The headers that a reverse proxy adds.
+const FORWARDING_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The remote end of an admin connection.
 #[derive(Clone, Debug)]
@@ -20,7 +23,7 @@ pub(crate) enum AdminPeer {
     /// A process with this user ID on the control socket. Anyone who can open the socket has full access.
     ControlSocket(Option<u32>),
     /// A client of the admin listener.
-    Http(SocketAddr, StreamingFlag),
+    Http(HttpClient, StreamingFlag),
 }
 
 impl FromRequestParts<SharedBackend> for AdminPeer {
@@ -35,7 +38,12 @@ impl FromRequestParts<SharedBackend> for AdminPeer {
                 "internal error: the peer address of the connection is unavailable (this is a bug)",
             )
         };
-        peer.map(|ConnectInfo(peer)| peer.clone()).ok_or_else(unknown)
+        let mut peer = peer.ok_or_else(unknown)?.0.clone();
+
+        if let AdminPeer::Http(client, _) = &mut peer {
+            client.is_forwarded = FORWARDING_HEADERS.iter().any(|name| parts.headers.contains_key(*name));
+        }
+        Ok(peer)
     }
 }
 
@@ -118,7 +126,7 @@ impl OperatorAccess {
         let from = match &self.peer {
             AdminPeer::ControlSocket(Some(uid)) => format!("uid {uid}"),
             AdminPeer::ControlSocket(None) => "control socket".into(),
-            AdminPeer::Http(address, _) => address.ip().to_canonical().to_string(),
+            AdminPeer::Http(client, _) => client.ip.to_canonical().to_string(),
         };
         let who = match (name, self.token_name.as_deref()) {
             (Some(name), Some(token)) if name != token => format!("{name} (token {token})"),
@@ -171,8 +179,8 @@ impl SameOriginForm {
             AdminPeer::Http(..) if token.is_empty() => {
                 return Err(ApiError::new(StatusCode::FORBIDDEN, "a token with role `operate` is required"));
             }
-            AdminPeer::Http(address, _) => {
-                backend.authenticator().authorize(AdminRole::Operate, Some(token), address.ip())?
+            AdminPeer::Http(client, _) => {
+                backend.authenticator().authorize(AdminRole::Operate, Some(token), *client)?
             }
         };
         Ok(OperatorAccess { peer: self.0, token_name })
@@ -197,7 +205,7 @@ async fn authorize(
     role: AdminRole,
 ) -> Result<(AdminPeer, Option<Arc<str>>), ApiError> {
     let peer = AdminPeer::from_request_parts(parts, backend).await?;
-    let AdminPeer::Http(address, _) = &peer else { return Ok((peer, None)) };
+    let AdminPeer::Http(client, _) = &peer else { return Ok((peer, None)) };
     check_host(parts, backend.allowed_hosts())?;
     reject_cross_site(&parts.headers, request_authority(parts), backend.allowed_hosts())?;
     if role == AdminRole::Read && parts.uri.path() == "/metrics" && backend.authenticator().has_open_metrics()
@@ -206,7 +214,7 @@ async fn authorize(
     }
 
     let token = presented_token(&parts.headers, role);
-    let token_name = backend.authenticator().authorize(role, token.as_deref(), address.ip())?;
+    let token_name = backend.authenticator().authorize(role, token.as_deref(), *client)?;
     Ok((peer, token_name))
 }
 
@@ -308,7 +316,7 @@ mod tests {
 
     #[test]
     fn claimed_name_cannot_hide_the_token_name() {
-        let client = AdminPeer::Http(([192, 0, 2, 7], 4711).into(), StreamingFlag::default());
+        let client = AdminPeer::Http(HttpClient::direct([192, 0, 2, 7].into()), StreamingFlag::default());
         let identify = |peer: &AdminPeer, token: Option<&str>, claimed_name| {
             let operator = OperatorAccess { peer: peer.clone(), token_name: token.map(Into::into) };
             let AuditActor { name: who, origin: from, .. } = operator.actor(claimed_name);

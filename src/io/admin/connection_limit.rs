@@ -17,6 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::authorization::{AdminPeer, StreamingFlag};
+use super::token_auth::HttpClient;
 
 /// A TCP listener with a fixed number of connection slots.
 pub(super) struct LimitedListener {
@@ -64,6 +65,7 @@ impl Listener for LimitedListener {
     /// there is room.
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
+        _ = stream.set_nodelay(true);
         self.evict_oldest_if_full();
         let permit = Arc::clone(&self.free_slots)
             .acquire_owned()
@@ -106,6 +108,10 @@ pub(super) struct LimitedStream {
 }
 
 impl LimitedStream {
+    pub(super) fn to_peer(&self, address: SocketAddr) -> AdminPeer {
+        AdminPeer::Http(HttpClient::direct(address.ip()), self.streaming.clone())
+    }
+
     /// Returns whether the connection has expired or was evicted, and registers the waker otherwise.
     /// Streaming extends the deadline.
     fn should_close(&mut self, cx: &mut Context) -> bool {
@@ -132,7 +138,7 @@ impl LimitedStream {
 
 impl Connected<IncomingStream<'_, LimitedListener>> for AdminPeer {
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> AdminPeer {
-        AdminPeer::Http(*stream.remote_addr(), stream.io().streaming.clone())
+        stream.io().to_peer(*stream.remote_addr())
     }
 }
 

@@ -7,16 +7,11 @@ use std::path::{Path, PathBuf};
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::authorization::AdminPeer;
 use super::backend::SharedBackend;
 use super::http::with_drain_deadline;
-use super::problem::ReceivedProblem;
 use super::routes::build_router;
 use crate::private_dir;
 
@@ -115,81 +110,4 @@ impl Connected<IncomingStream<'_, UnixListener>> for AdminPeer {
     fn connect_info(stream: IncomingStream<'_, UnixListener>) -> AdminPeer {
         AdminPeer::ControlSocket(stream.io().peer_cred().ok().map(|credentials| credentials.uid()))
     }
-}
-
-/// Why a request over the control socket failed.
-#[derive(Debug, derive_more::From)]
-pub enum CallError {
-    /// The server cannot be reached, or the connection broke.
-    #[from]
-    Io(io::Error),
-    /// The server rejected the request with this message.
-    Rejected(String),
-    /// The server rejected the request with this message, but would accept it if it were confirmed.
-    Unconfirmed(String),
-}
-
-/// Sends a request to the server at the socket `path` and returns the response body.
-pub async fn call_server(path: &Path, method: &str, uri: &str, body: String) -> Result<String, CallError> {
-    let response = send_request(path, method, uri, "application/json", body).await?;
-    if response.status().is_success() {
-        return Ok(read_body_text(response).await?);
-    }
-    let ReceivedProblem { detail, needs_confirmation } = read_problem(response).await?;
-    Err(match needs_confirmation {
-        true => CallError::Unconfirmed(detail),
-        false => CallError::Rejected(detail),
-    })
-}
-
-/// Passes each event of the stream at `uri` to `on_event` as JSON, until the server stops or `on_event`
-/// returns `false`. Fails if the server cannot be reached, it rejects another subscriber, or the connection
-/// breaks.
-pub async fn follow_events(path: &Path, uri: &str, mut on_event: impl FnMut(&str) -> bool) -> io::Result<()> {
-    let response = send_request(path, "GET", uri, "text/event-stream", String::new()).await?;
-    if !response.status().is_success() {
-        return Err(io::Error::other(read_problem(response).await?.detail));
-    }
-    let mut body = response.into_body();
-    let mut buffer = Vec::new();
-    while let Some(frame) = body.frame().await {
-        buffer.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
-        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = buffer.drain(..=end).collect();
-            let event = std::str::from_utf8(&line).ok().and_then(|line| line.strip_prefix("data: "));
-            if event.is_some_and(|event| !on_event(event.trim_end())) {
-                return Ok(());
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Reads an error response. If it is not JSON, the whole body is the message.
-async fn read_problem(response: hyper::Response<Incoming>) -> io::Result<ReceivedProblem> {
-    let body = read_body_text(response).await?;
-    Ok(serde_json::from_str(&body).unwrap_or(ReceivedProblem { detail: body, needs_confirmation: false }))
-}
-
-async fn read_body_text(response: hyper::Response<Incoming>) -> io::Result<String> {
-    let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
-    Ok(String::from_utf8_lossy(&body).into_owned())
-}
-
-async fn send_request(
-    path: &Path,
-    method: &str,
-    uri: &str,
-    accept: &str,
-    body: String,
-) -> io::Result<hyper::Response<Incoming>> {
-    let io = TokioIo::new(UnixStream::connect(path).await?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(io).await.map_err(io::Error::other)?;
-    // This task ends with the response.
-    tokio::spawn(connection);
-    let request = hyper::Request::builder().method(method).uri(uri);
-    let request = request.header("host", "steerdns").header("accept", accept).header("connection", "close");
-    let request = request.body(Full::new(Bytes::from(body))).map_err(io::Error::other)?;
-    sender.send_request(request).await.map_err(io::Error::other)
 }

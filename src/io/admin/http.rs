@@ -1,11 +1,11 @@
-//! The admin listener: an HTTP server for operators and their tools.
-//!
-//! Reads need no token unless the configuration requires one, so bind the listener to loopback or a
-//! management network.
+//! The admin listener: an HTTP or HTTPS server for operators and their tools.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -14,6 +14,7 @@ use super::authorization::AdminPeer;
 use super::backend::SharedBackend;
 use super::connection_limit::LimitedListener;
 use super::routes::build_router;
+use super::tls_listener::TlsListener;
 
 /// The connection limit. A further connection closes the oldest one that is not streaming events.
 pub const MAX_CONNECTIONS: usize = 64;
@@ -25,22 +26,29 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Serves admin requests on `listener` until `stop` completes.
 pub async fn serve(
     listener: TcpListener,
+    tls: Option<rustls::ServerConfig>,
     backend: SharedBackend,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let listener = LimitedListener::new(listener, MAX_CONNECTIONS, CONNECTION_LIFETIME);
-    serve_until_stopped(listener, backend, stop).await
+    match tls {
+        Some(tls) => serve_until_stopped(TlsListener::new(listener, tls)?, backend, stop).await,
+        None => serve_until_stopped(listener, backend, stop).await,
+    }
 }
 
 /// Serves the admin API until `stop` resolves, then lets open connections finish until the drain deadline.
-async fn serve_until_stopped(
-    limited_listener: LimitedListener,
+async fn serve_until_stopped<L: Listener<Addr = SocketAddr>>(
+    listener: L,
     backend: SharedBackend,
     stop: impl Future<Output = ()> + Send + 'static,
-) -> io::Result<()> {
+) -> io::Result<()>
+where
+    AdminPeer: for<'s> Connected<IncomingStream<'s, L>>,
+{
     let (stop, drain_deadline) = with_drain_deadline(stop);
     let service = build_router(backend).into_make_service_with_connect_info::<AdminPeer>();
-    let served = axum::serve(limited_listener, service).with_graceful_shutdown(stop);
+    let served = axum::serve(listener, service).with_graceful_shutdown(stop);
     tokio::select! {
         served = served.into_future() => served,
         () = drain_deadline => Ok(()),

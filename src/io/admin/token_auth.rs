@@ -25,6 +25,24 @@ const MAX_TRACKED_CLIENTS: usize = 1024;
 /// The minimum interval between reports of invalid tokens.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The sender of a request to the admin listener.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HttpClient {
+    pub(crate) ip: IpAddr,
+    /// Whether `ip` is that of a proxy. Anyone can write the address in its header, so the client counts as public.
+    pub(crate) is_forwarded: bool,
+}
+
+impl HttpClient {
+    pub(crate) fn direct(ip: IpAddr) -> HttpClient {
+        HttpClient { ip, is_forwarded: false }
+    }
+
+    fn needs_read_token(self, access: &AdminAccess) -> bool {
+        access.read_policy.requires_token((!self.is_forwarded).then_some(self.ip))
+    }
+}
+
 /// A report of requests with invalid tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthFailureReport {
@@ -80,10 +98,10 @@ impl TokenAuthenticator {
     }
 
     /// Unlike [`TokenAuthenticator::authorize`], does not count an invalid token as a failed attempt.
-    pub(crate) fn may_read(&self, token: Option<&str>, client_ip: IpAddr) -> bool {
+    pub(crate) fn may_read(&self, token: Option<&str>, client: HttpClient) -> bool {
         let access = (self.access)();
         let granted = token.and_then(|token| access.authenticate(token));
-        !access.read_policy.requires_token(client_ip)
+        !client.needs_read_token(&access)
             || granted.is_some_and(|granted| granted.role.permits(AdminRole::Read))
     }
 
@@ -93,10 +111,10 @@ impl TokenAuthenticator {
         &self,
         required_role: AdminRole,
         token: Option<&str>,
-        client_ip: IpAddr,
+        client: HttpClient,
     ) -> Result<Option<Arc<str>>, ApiError> {
         let access = (self.access)();
-        if required_role == AdminRole::Read && !access.read_policy.requires_token(client_ip) {
+        if required_role == AdminRole::Read && !client.needs_read_token(&access) {
             return Ok(None);
         }
 
@@ -118,6 +136,7 @@ impl TokenAuthenticator {
             }));
         };
 
+        let client_ip = client.ip;
         let now = Instant::now();
         match access.authenticate(token) {
             Some(granted) if granted.role.permits(required_role) => Ok(Some(Arc::clone(&granted.name))),
@@ -233,11 +252,11 @@ mod tests {
         ] {
             let client_ip = client.parse().unwrap();
             assert_eq!(
-                authenticator.authorize(AdminRole::Read, None, client_ip).is_ok(),
+                authenticator.authorize(AdminRole::Read, None, HttpClient::direct(client_ip)).is_ok(),
                 may_read,
                 "{client}"
             );
-            assert_eq!(authenticator.may_read(None, client_ip), may_read, "{client}");
+            assert_eq!(authenticator.may_read(None, HttpClient::direct(client_ip)), may_read, "{client}");
         }
     }
 
@@ -245,7 +264,11 @@ mod tests {
     fn tokens_grant_roles_and_reading_needs_none_unless_configured() {
         let client_ip: IpAddr = [192, 0, 2, 1].into();
         let outcome = |is_closed: bool, role: AdminRole, token: Option<&str>| {
-            let result = new_authenticator(is_closed, &Arc::default()).authorize(role, token, client_ip);
+            let result = new_authenticator(is_closed, &Arc::default()).authorize(
+                role,
+                token,
+                HttpClient::direct(client_ip),
+            );
             result
                 .map(|name| name.as_deref().unwrap_or("anyone").to_owned())
                 .map_err(|problem| problem.status.as_u16())
@@ -279,7 +302,11 @@ mod tests {
         let reports = Arc::default();
         let authenticator = new_authenticator(false, &reports);
         let status = |client_ip: [u8; 4], token: &str| {
-            let result = authenticator.authorize(AdminRole::Operate, Some(token), client_ip.into());
+            let result = authenticator.authorize(
+                AdminRole::Operate,
+                Some(token),
+                HttpClient::direct(client_ip.into()),
+            );
             result.map_err(|problem| problem.status.as_u16()).err()
         };
         for _ in 0..MAX_FAILURE_BURST {

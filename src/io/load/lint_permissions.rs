@@ -19,13 +19,7 @@ pub fn lint_secret_permissions(server: &ServerConfig) -> Vec<Diagnostic> {
     let hook_files = server.evict.iter().flat_map(|hook| hook.secret_files());
     let files = server.secret_files().chain(server.alert.secret_files()).chain(hook_files);
     let mut files: Vec<(&SourceSpan, &Path)> = files.map(|file| (&file.span, &*file.value)).collect();
-    files.extend(
-        server
-            .https
-            .as_ref()
-            .zip(server.tls_identity())
-            .map(|(https, identity)| (&https.span, &*identity.key)),
-    );
+    files.extend(server.tls_identities().map(|(_, span, identity)| (span, &*identity.key)));
     files.extend(
         server.fleet.iter().filter_map(|fleet| Some((&fleet.span, fleet.value.ca_key_file.as_deref()?))),
     );

@@ -458,7 +458,7 @@ pub struct ConfigFileSet {
     pub server: ServerConfig,
     /// The contents of each file.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
-    /// The files that steerdns.toml names but that cannot be read, except for the `[https]` certificate and key.
+    /// The files that steerdns.toml names but that cannot be read, except for the listeners' certificates and keys.
     pub unreadable: Vec<PathBuf>,
 }
 
@@ -525,17 +525,18 @@ impl ConfigLoader<'_> {
         let source = SourceFile { path: self.config_path.to_string_lossy().into(), text };
         let mut unreadable = Vec::new();
         for (key, path) in steerdns_config::read::list_server_paths(&source) {
-            let is_file = !NON_FILE_KEYS.contains(&key.as_str()) && !key.starts_with("https.");
+            let is_file = !NON_FILE_KEYS.contains(&key.as_str())
+                && !matches!(&*key, "https.certificate" | "https.key" | "admin.certificate" | "admin.key");
             if is_file && read_file(&path).is_err() {
                 unreadable.push(path);
             }
         }
 
         // Only the listeners read these files. A certificate is useless without its key.
-        if let Some(identity) =
-            server.tls_identity().filter(|identity| (file_system.read_file)(&identity.certificate).is_ok())
-        {
-            let _ = read_file(&identity.key).and_then(|_| read_file(&identity.certificate));
+        for (_, _, identity) in server.tls_identities() {
+            if (file_system.read_file)(&identity.certificate).is_ok() {
+                let _ = read_file(&identity.key).and_then(|_| read_file(&identity.certificate));
+            }
         }
         if has_errors(&diagnostics) {
             Err(diagnostics)

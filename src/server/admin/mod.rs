@@ -19,7 +19,9 @@ use crate::context::ServerContext;
 use crate::error::StartError;
 use crate::handle::ServerHandle;
 use crate::listeners::bind_policy::is_first_start;
+use crate::listeners::certificate::{load_certificate, watch_certificate};
 use crate::listeners::format_bind_error;
+use crate::process::threads::spawn_dedicated_task;
 use crate::stats::ServerStats;
 use steerdns_config::server::ServerConfig;
 use steerdns_io::admin::backend::SharedBackend;
@@ -36,7 +38,11 @@ pub(crate) fn bind_admin_listener(
     sockets: &SocketPool,
     stats: &ServerStats,
 ) -> Result<Option<TcpListener>, StartError> {
-    let Some(admin) = &config.admin else { return Ok(None) };
+    let Some(admin) = config.admin.as_ref().map(|admin| &admin.value) else { return Ok(None) };
+    if let Some(files) = &admin.identity {
+        _ = stats.state.admin_certificate.set(load_certificate("`[admin]`", files));
+    }
+
     match sockets.bind_tcp(admin.listen).map_err(|error| format_bind_error(admin.listen, &error)) {
         Ok(listener) => Ok(Some(listener)),
         Err(message) if is_first_start(config) => Err(StartError(message)),
@@ -54,6 +60,7 @@ pub(crate) fn start_admin_listener(
     runtime: &Runtime,
     listener: Option<TcpListener>,
     backend: &SharedBackend,
+    stats: &ServerStats,
     shutdown: &watch::Receiver<bool>,
 ) -> Result<Option<(SocketAddr, JoinHandle<()>)>, StartError> {
     let Some(listener) = listener else { return Ok(None) };
@@ -61,11 +68,22 @@ pub(crate) fn start_admin_listener(
     let address = listener.local_addr().map_err(start_error)?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) });
     let listener = listener.map_err(start_error)?;
+
+    let mut tls = None;
+    if let Some(certificate) = stats.state.admin_certificate.get() {
+        tls = Some(certificate.build_server_config(&[b"http/1.1"]).map_err(StartError)?);
+        let shutdown = shutdown.clone();
+        spawn_dedicated_task(
+            "certificate",
+            watch_certificate(Arc::clone(certificate), move || *shutdown.borrow()),
+        )?;
+    }
+
     let mut shutdown = shutdown.clone();
     let backend = backend.clone();
     let stopped = async move { _ = shutdown.wait_for(|shutdown| *shutdown).await };
     let task = runtime.spawn(async move {
-        if let Err(error) = http::serve(listener, backend, stopped).await {
+        if let Err(error) = http::serve(listener, tls, backend, stopped).await {
             tracing::error!("the admin listener failed: {error}");
         }
     });
@@ -102,7 +120,9 @@ pub(crate) fn start_control_socket(
         Err(ControlBindError::Fatal(message)) => return Err(StartError(message)),
         Err(ControlBindError::Transient(message)) => {
             let fallback = match &config.admin {
-                Some(admin) => format!("commands are accepted only on the admin listener ({})", admin.listen),
+                Some(admin) => {
+                    format!("commands are accepted only on the admin listener ({})", admin.value.listen)
+                }
                 None => "commands are unavailable because `[admin]` is not configured".into(),
             };
             tracing::error!("{message}; state will not be saved across restarts, and {fallback}");

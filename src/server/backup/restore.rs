@@ -49,7 +49,7 @@ pub struct RestorePlan {
     state_dir: PathBuf,
     /// The git mirror and commit ID of the working copy to activate.
     commit: Option<(GitMirror, String)>,
-    /// Whether the `[https]` certificate or key would be written outside the allowed directories.
+    /// Whether a listener's certificate or key would be written outside the allowed directories.
     is_certificate_outside: bool,
 }
 
@@ -93,11 +93,10 @@ pub(super) fn read_server_config(
     Ok((server, commit))
 }
 
-/// Returns the absolute paths of the `[https]` certificate and key, if configured.
+/// Returns the absolute paths of the listeners' certificates and keys.
 fn tls_file_paths(server: &ServerConfig) -> Vec<PathBuf> {
-    server
-        .tls_identity()
-        .map_or_else(Vec::new, |tls| [&tls.certificate, &tls.key].map(|path| normalize_path(path)).into())
+    let paths = server.tls_identities().flat_map(|(_, _, tls)| [&tls.certificate, &tls.key]);
+    paths.map(|path| normalize_path(path)).collect()
 }
 
 /// Returns the path to which each file in the backup `archive` is restored, and whether any of `tls_paths`
@@ -251,7 +250,7 @@ impl RestorePlan {
         self.paths.len() - self.skipped_tls_files(replace).len()
     }
 
-    /// Returns the paths of the archived `[https]` certificate and key if the restore will skip them.
+    /// Returns the paths of the archived certificates and keys if the restore will skip them.
     ///
     /// Both are skipped if their directory is not allowed, or if either already exists and `replace` is
     /// false, because certificates are then managed by other means.

@@ -26,7 +26,7 @@ pub struct BackupSummary {
     pub state_files: usize,
     /// The number of GeoIP databases that steerdns.toml references but the backup omits.
     pub omitted_databases: usize,
-    /// The path of the `[https]` key, if the key or its certificate is unreadable. The backup then omits
+    /// The path of a listener's TLS key, if the key or its certificate is unreadable. The backup then omits
     /// both.
     pub omitted_tls_key: Option<PathBuf>,
     /// The other referenced files that cannot be read.
@@ -70,8 +70,10 @@ pub fn create_backup(
     let server = &named.server;
     let dirs = ServerDirs::new(config, server);
     let mut collector = FileCollector { dirs, files: BTreeMap::new() };
-    let key =
-        server.tls_identity().map(|identity| &identity.key).filter(|key| !named.files.contains_key(*key));
+    let key = server
+        .tls_identities()
+        .map(|(_, _, identity)| &identity.key)
+        .find(|key| !named.files.contains_key(*key));
     let omitted_tls_key = key.cloned();
     for (path, bytes) in named.files {
         collector.add_content(&path, bytes)?;

@@ -336,7 +336,8 @@ impl ConfigReloader {
     /// A listener that `loaded` disables or moves stays open until the restart, and the new `read` was not meant for it.
     fn read_policy_to_keep(&self, loaded: &LoadedConfig) -> Option<ReadPolicy> {
         let bound = self.startup_config.admin.as_ref()?;
-        let is_same_address = loaded.server.admin.as_ref().is_some_and(|admin| admin.listen == bound.listen);
+        let is_same_address =
+            loaded.server.admin.as_ref().is_some_and(|admin| admin.value.listen == bound.value.listen);
         let current = self.context.snapshot_cell.load().plan.settings.access.read_policy;
         (!is_same_address && loaded.plan.settings.access.read_policy < current).then_some(current)
     }

@@ -141,7 +141,7 @@ pub(super) fn configured_listeners(config: &ServerConfig) -> Vec<(SocketAddr, Li
         udp.extend(&https.value.doq);
         tcp.extend(https.value.listen.iter().chain(&https.value.dot));
     }
-    tcp.extend(config.admin.as_ref().map(|admin| admin.listen));
+    tcp.extend(config.admin.as_ref().map(|admin| admin.value.listen));
     tcp.extend(config.fleet.as_ref().and_then(|fleet| fleet.value.listen));
     let udp = udp.into_iter().map(|address| (address, ListenerProtocol::Udp));
     udp.chain(tcp.into_iter().map(|address| (address, ListenerProtocol::Tcp))).collect()
@@ -181,9 +181,9 @@ fn check_settings(config: &ServerConfig, predecessor: &PredecessorInfo) -> Resul
     if let Some(obstacle) = obstacle {
         return Err(format!("{obstacle}; restart the server instead"));
     }
-    if let Some(files) = config.tls_identity() {
+    for (table, _, files) in config.tls_identities() {
         let loaded = CertResolver::new(files.certificate.clone(), files.key.clone()).reload_if_changed();
-        loaded.map_err(|message| format!("cannot load the `[https]` certificate: {message}"))?;
+        loaded.map_err(|message| format!("cannot load the {table} certificate: {message}"))?;
     }
     let mut added = configured_listeners(config);
     added.retain(|(address, _)| !predecessor.addresses.contains(address));

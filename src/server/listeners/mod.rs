@@ -1,6 +1,7 @@
 //! Binds the DNS sockets and starts the threads that serve them.
 
 pub(crate) mod bind_policy;
+pub(crate) mod certificate;
 pub(crate) mod cookie_secret;
 pub(crate) mod query_log;
 pub(crate) mod query_service;

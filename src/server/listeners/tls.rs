@@ -2,35 +2,30 @@
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use super::certificate::{load_certificate, watch_certificate};
 use super::query_log::QueryTapSet;
 use super::start_gate::StartGate;
 use super::{format_bind_error, log_thread_error};
 use crate::error::StartError;
-use crate::process::threads::{
-    delaying_interval, lower_thread_priority, spawn_dedicated_task, tls_thread_count,
-};
+use crate::process::threads::{lower_thread_priority, spawn_dedicated_task, tls_thread_count};
 use crate::stats::ServerStats;
 use crate::stats::encrypted::EncryptedStats;
 use steerdns_config::server::https::HttpsConfig;
 use steerdns_core::authority::answer::worker::{Transport, Worker};
 use steerdns_core::authority::content_steering::{PathwayMode, PathwaySettings};
-use steerdns_core::base::text::format_count;
 use steerdns_core::observability::status::SteeringDrainTiming;
 use steerdns_core::topology::cluster::IpFamily;
 use steerdns_io::clock::unix_now;
-use steerdns_net::handler::{HandlerContext, STOP_POLL_INTERVAL};
+use steerdns_net::handler::HandlerContext;
 use steerdns_net::http::HttpListenerConfig;
 use steerdns_net::socket_pool::SocketPool;
 use steerdns_net::stream::{ConnectionLimits, StreamProtocol};
 use steerdns_net::tls_cert::CertResolver;
 use steerdns_net::{quic, stream};
-
-/// How often the certificate files are reread, in multiples of [`STOP_POLL_INTERVAL`] (once a second).
-const CERT_REFRESH_ROUNDS: usize = 4;
 
 /// The bound sockets of the encrypted listeners, and their certificate.
 pub(crate) struct EncryptedListeners {
@@ -52,14 +47,7 @@ impl EncryptedListeners {
     /// handshakes fail until the files contain one. An address that is already in use, for example by a web
     /// server, stays closed.
     pub(crate) fn bind(settings: &HttpsConfig, sockets: &SocketPool) -> EncryptedListeners {
-        let identity = settings.identity.clone();
-        let identity = identity.map(|files| Arc::new(CertResolver::new(files.certificate, files.key)));
-        if let Some(Err(message)) = identity.as_ref().map(|identity| identity.reload_if_changed()) {
-            tracing::error!(
-                "failed to load the `[https]` certificate; TLS handshakes will fail until it is fixed: \
-                 {message}"
-            );
-        }
+        let identity = settings.identity.as_ref().map(|files| load_certificate("`[https]`", files));
 
         let mut bind_errors = Vec::new();
         let mut bind = |address: &SocketAddr, udp, tcp| {
@@ -209,7 +197,10 @@ impl EncryptedListeners {
 
         if let Some(identity) = identity {
             let stop = Arc::clone(&handler_context.stop);
-            threads.push(spawn_dedicated_task("certificate", watch_certificate(identity, stop))?);
+            threads.push(spawn_dedicated_task(
+                "certificate",
+                watch_certificate(identity, move || stop.load(Ordering::Relaxed)),
+            )?);
         }
         stats.state.set_encrypted_listeners(listener_stats);
         Ok(threads)
@@ -234,38 +225,5 @@ fn log_listen_addresses<S>(protocol: &str, bound: &[BoundSockets<S>]) {
     if !bound.is_empty() {
         let addresses: Vec<String> = bound.iter().map(|(address, _)| address.to_string()).collect();
         tracing::info!("{protocol} on {}", addresses.join(", "));
-    }
-}
-
-/// Periodically reloads the certificate files until `stop` is set. A repeated error is logged only once.
-async fn watch_certificate(identity: Arc<CertResolver>, stop: Arc<AtomicBool>) {
-    let mut tick = delaying_interval(STOP_POLL_INTERVAL);
-    let mut last_error = String::new();
-
-    loop {
-        // Queries queue up while the server stops, so this thread must not delay that.
-        for _ in 0..CERT_REFRESH_ROUNDS {
-            tick.tick().await;
-            if stop.load(Ordering::Relaxed) {
-                return;
-            }
-        }
-
-        match identity.reload_if_changed() {
-            Ok(false) => last_error.clear(),
-            Ok(true) => {
-                last_error.clear();
-                let days = identity.remaining_validity().as_secs() / 86_400;
-                let validity = format_count(days as usize, "day");
-                tracing::info!("loaded a new TLS certificate, valid for {validity}");
-            }
-            Err(message) if message == last_error => {}
-            Err(message) => {
-                tracing::error!(
-                    "failed to reload the TLS certificate (keeping the current certificate): {message}"
-                );
-                last_error = message;
-            }
-        }
     }
 }

@@ -134,7 +134,7 @@ pub(super) fn spawn_tasks(
     let backend = start_admin_backend(&control, &config, &handle, listener_state.addresses());
     restore_status(&context, replace_state);
     let (admin_address, admin_task) =
-        start_admin_listener(&control, admin_listener, &backend, shutdown)?.unzip();
+        start_admin_listener(&control, admin_listener, &backend, stats, shutdown)?.unzip();
     let control_task = start_control_socket(&control, &config, &backend, &handle, control_listener)?;
     log_security_warnings(&config);
 

@@ -33,6 +33,7 @@ use steerdns_net::tls_cert::CertResolver;
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(super) encrypted: OnceLock<EncryptedStats>,
+    pub(crate) admin_certificate: OnceLock<Arc<CertResolver>>,
     /// Closed listeners, missing addresses, and settings that wait for a restart.
     pub(crate) listeners: ListenerStats,
     /// Whether an operator has reloaded since the balancer last checked.
@@ -87,6 +88,7 @@ impl SharedState {
     pub(super) fn new(now: Instant) -> SharedState {
         SharedState {
             encrypted: OnceLock::new(),
+            admin_certificate: OnceLock::new(),
             listeners: ListenerStats::default(),
             has_operator_reloaded: AtomicBool::new(false),
             geo_sources: Mutex::default(),
@@ -241,9 +243,11 @@ impl SharedState {
         let _ = self.encrypted.set(encrypted);
     }
 
-    /// Returns the certificate of the encrypted listeners, or `None` if they need none.
-    pub(crate) fn certificate(&self) -> Option<&CertResolver> {
-        self.encrypted.get()?.identity.as_deref()
+    /// Returns the certificates of the listeners, each with the name of its table.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = (&'static str, &CertResolver)> {
+        let https = self.encrypted.get().and_then(|encrypted| encrypted.identity.as_deref());
+        let admin = self.admin_certificate.get().map(|certificate| ("`[admin]`", &**certificate));
+        https.map(|certificate| ("`[https]`", certificate)).into_iter().chain(admin)
     }
 
     pub(crate) fn clock_monitor(&self) -> MutexGuard<'_, ClockSkewDetector> {

@@ -12,6 +12,8 @@ This page is generated from the program's help. Add `--help` to a command to pri
 
 - Commands that read the configuration or contact the running server accept `--config FILE`. The default is
   `./steerdns.toml`, or `/etc/steerdns/steerdns.toml` if that file does not exist.
+- Commands that contact the running server also accept `--server URLS`, `--token-file FILE` and `--ca-file FILE`. See
+  [Remote commands](api.md#remote-commands).
 - Commands that make a change accept `--user USER` (or `--who`) and `--reason REASON` (or `--why`), which are recorded
   in the audit log. The default user is the logged-in user.
 - The environment variable `STEERDNS_FORMAT` (`text` or `json`) sets the default of `--format`.
@@ -19,7 +21,7 @@ This page is generated from the program's help. Add `--help` to a command to pri
 ";
 
 /// Options that nearly every command has. The introduction describes them.
-const COMMON_OPTIONS: [&str; 2] = ["config", "help"];
+const COMMON_OPTIONS: [&str; 5] = ["ca-file", "config", "help", "server", "token-file"];
 
 /// The table rows of options that many commands share. A command's section only names these options.
 const SHARED_ROWS: [(&str, &str); 3] = [

@@ -7,7 +7,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use steerdns_io::admin::control::{call_server, socket_path};
+use steerdns_io::admin::client::AdminEndpoint;
+use steerdns_io::admin::control::socket_path;
 use tempfile::TempDir;
 
 use crate::support::full_stats::{send_varied_queries, start_busy_server};
@@ -147,7 +148,8 @@ fn prometheus_has_data_for_every_grafana_panel_and_evaluates_every_rule() {
     for (title, expression) in &expressions {
         let has_data = || {
             send_varied_queries(&server);
-            let report = call_server(&socket, "PUT", "/load/fra/fra-1", r#"{"load": 0.2}"#.into());
+            let endpoint = AdminEndpoint::Socket(socket.clone());
+            let report = endpoint.call("PUT", "/load/fra/fra-1", r#"{"load": 0.2}"#.into());
             assert!(runtime.block_on(report).is_ok());
             prometheus.count_series(expression) > 0
         };

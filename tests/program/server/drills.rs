@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
+use steerdns_io::admin::client::{AdminEndpoint, CallError};
 use steerdns_io::admin::control;
 use steerdns_io::admin::requests::DrillRequest;
 
@@ -284,7 +285,7 @@ fn a_drill_can_be_read_and_stopped_only_by_its_own_id() {
     let socket = control::socket_path(&fixture.path("state"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let request_json = |method: &str, path: &str, body: String| {
-        let response = runtime.block_on(control::call_server(&socket, method, path, body));
+        let response = runtime.block_on(AdminEndpoint::Socket(socket.clone()).call(method, path, body));
         response.map(|response| serde_json::from_str::<Value>(&response).unwrap())
     };
     let start_drill = || {
@@ -307,7 +308,7 @@ fn a_drill_can_be_read_and_stopped_only_by_its_own_id() {
     assert_eq!(get_drill(first).unwrap()["state"], "over");
     let second = start_drill();
     for response in [get_drill(first), stop_drill(first)] {
-        let Err(control::CallError::Rejected(message)) = response else { panic!("{response:?}") };
+        let Err(CallError::Rejected(message)) = response else { panic!("{response:?}") };
         assert_eq!(message, "no such drill; it may have already ended");
     }
     assert_eq!(get_drill(second).unwrap()["state"], "running");

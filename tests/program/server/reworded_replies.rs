@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use steerdns_core::base::time::format_date;
-use steerdns_io::admin::control::{CallError, call_server, socket_path};
+use steerdns_io::admin::client::{AdminEndpoint, CallError};
+use steerdns_io::admin::control::socket_path;
 use steerdns_io::clock::unix_now;
 use steerdns_io::state::{AUDIT_FILE, OVERRIDES_FILE};
 
@@ -87,7 +88,7 @@ fn missing_confirmation_is_distinguished_from_other_rejections() {
     let (socket, _) = start_proxy(&fixture);
     let force_down = |target: &str| {
         let body = json!({ "target": target, "verdict": "down", "why": "a test" }).to_string();
-        runtime.block_on(call_server(&socket, "POST", "/overrides", body))
+        runtime.block_on(AdminEndpoint::Socket(socket.clone()).call("POST", "/overrides", body))
     };
     assert!(matches!(force_down("*"), Err(CallError::Unconfirmed(_))));
     assert!(matches!(force_down("nowhere"), Err(CallError::Rejected(_))));

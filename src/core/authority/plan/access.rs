@@ -49,10 +49,11 @@ pub enum ReadPolicy {
 }
 
 impl ReadPolicy {
-    pub fn requires_token(self, client: IpAddr) -> bool {
+    /// `client` is `None` if a proxy hides its address.
+    pub fn requires_token(self, client: Option<IpAddr>) -> bool {
         match self {
             ReadPolicy::Anyone => false,
-            ReadPolicy::PrivateClients => is_public(client.to_canonical()),
+            ReadPolicy::PrivateClients => client.is_none_or(|client| is_public(client.to_canonical())),
             ReadPolicy::Token => true,
         }
     }

@@ -118,8 +118,8 @@ impl EventSubscriber {
                 self.last_id = event.id;
                 text += &format!("id: {}\ndata: {}\n\n", event.id, event.json);
             }
-            if let AdminPeer::Http(address, _) = &self.peer
-                && !backend.authenticator().may_read(self.token.as_deref(), address.ip())
+            if let AdminPeer::Http(client, _) = &self.peer
+                && !backend.authenticator().may_read(self.token.as_deref(), *client)
             {
                 return;
             }

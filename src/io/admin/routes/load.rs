@@ -77,10 +77,10 @@ async fn post_srs_heartbeat(
     let token = path.ok().map(|Path(token)| token).or_else(|| query_param(query.as_deref(), "token"));
     let result = submit_srs_heartbeat(&backend, &peer, token.as_deref(), &body);
     // SRS ignores the response, so only the log can show an operator the error.
-    if let (Err(error), AdminPeer::Http(address, _)) = (&result, &peer)
+    if let (Err(error), AdminPeer::Http(client, _)) = (&result, &peer)
         && error.status != StatusCode::TOO_MANY_REQUESTS
     {
-        backend.log_rejected_heartbeat(address.ip(), &error.detail);
+        backend.log_rejected_heartbeat(client.ip, &error.detail);
     }
     result
 }
@@ -125,8 +125,8 @@ fn parse_body<T: DeserializeOwned>(body: &str) -> serde_json::Result<T> {
 fn authorize_push(backend: &SharedBackend, peer: &AdminPeer, token: Option<&str>) -> Result<(), ApiError> {
     match peer {
         AdminPeer::ControlSocket(_) => Ok(()),
-        AdminPeer::Http(address, _) => {
-            backend.authenticator().authorize(AdminRole::Push, token, address.ip()).map(drop)
+        AdminPeer::Http(client, _) => {
+            backend.authenticator().authorize(AdminRole::Push, token, *client).map(drop)
         }
     }
 }

@@ -47,12 +47,13 @@ const CERTIFICATE_RENEWAL_TIME: Duration = Duration::from_secs(10);
 
 /// Returns `None` at first, because a renewal replaces the certificate and its key one after the other.
 pub fn unusable_certificate_files_condition(
+    table: &str,
     age: Duration,
     error: &str,
     now: Duration,
 ) -> Option<AlertCondition> {
     let summary = format!(
-        "the `[https]` files cannot be loaded, so TLS keeps the old certificate and may fail after a restart: {error}"
+        "the {table} files cannot be loaded, so TLS keeps the old certificate and may fail after a restart: {error}"
     );
     (age >= CERTIFICATE_RENEWAL_TIME).then(|| {
         AlertCondition::server_wide(
@@ -63,9 +64,10 @@ pub fn unusable_certificate_files_condition(
     })
 }
 
-/// `remaining` is the time until this server's `[https]` certificate expires, and `lifetime` is its total
+/// `remaining` is the time until the certificate of `table`, such as `[https]`, expires, and `lifetime` is its total
 /// validity period.
 pub fn listener_certificate_condition(
+    table: &str,
     remaining: Duration,
     lifetime: Duration,
     now: Duration,
@@ -78,11 +80,11 @@ pub fn listener_certificate_condition(
     let overdue = threshold.checked_sub(remaining).filter(|overdue| !overdue.is_zero())?;
     let summary = match remaining.as_secs() / 86_400 {
         _ if remaining.is_zero() => {
-            "the `[https]` certificate has expired or is unusable; apps and players cannot connect".into()
+            format!("the {table} certificate has expired or is unusable; its clients cannot connect")
         }
-        0 => "the `[https]` certificate expires within 24 hours".into(),
-        1 => "the `[https]` certificate expires in 1 day".into(),
-        days => format!("the `[https]` certificate expires in {days} days"),
+        0 => format!("the {table} certificate expires within 24 hours"),
+        1 => format!("the {table} certificate expires in 1 day"),
+        days => format!("the {table} certificate expires in {days} days"),
     };
     Some(AlertCondition::server_wide(AlertKind::ListenerCertificate, summary, now.saturating_sub(overdue)))
 }
@@ -108,11 +110,11 @@ mod tests {
     fn certificate_alerts_a_week_before_expiry_or_in_last_quarter_if_short_lived() {
         let day = Duration::from_secs(86_400);
         let evaluate = |remaining: Duration| {
-            listener_certificate_condition(remaining, day * 90, day * 100)
+            listener_certificate_condition("`[https]`", remaining, day * 90, day * 100)
                 .map(|condition| (condition.summary, condition.since))
         };
         let short_lived_alerts =
-            |remaining| listener_certificate_condition(remaining, day * 6, day * 100).is_some();
+            |remaining| listener_certificate_condition("`[https]`", remaining, day * 6, day * 100).is_some();
         assert_eq!([day * 6, day * 2, day].map(short_lived_alerts), [false, false, true]);
         assert_eq!(evaluate(day * 7), None);
         assert_eq!(evaluate(day * 5), Some(("the `[https]` certificate expires in 5 days".into(), day * 98)));
