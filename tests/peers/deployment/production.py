@@ -366,7 +366,7 @@ def main(directory: Path) -> None:
     for address in NAMESERVERS.values():
         assert run(f"dig @{address} +short www.live.example.com CNAME") == "play.live.example.com.\n", address
     assert canary_probes == {(address, canary) for address in NAMESERVERS.values() for canary in canaries}, canary_probes
-    run("env -u STEERDNS_SERVER steerdns restore --check ns1.tar")
+    run("steerdns restore --check ns1.tar")
     wait_until("the drill pages", lambda: bool(paged_outages()))
     assert set(chat_paths) == {"/services/WEBHOOK-SECRET"}, chat_paths
 
