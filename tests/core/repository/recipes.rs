@@ -54,9 +54,11 @@ fn apply(file: &str, recipe: &str) -> String {
 fn add_referenced_files(files: &mut MemoryFiles, path: &str, recipe: &str) {
     for name in recipe.split('"') {
         match name.rsplit_once('.') {
-            Some((_, "token" | "password" | "secret" | "key")) => {
-                files.insert(name, &"0123456789abcdef".repeat(4))
+            Some((_, "token")) => {
+                let unique = format!("{}{}", "0123456789abcdef".repeat(4), files.0.len());
+                files.insert(name, &unique)
             }
+            Some((_, "password" | "secret" | "key")) => files.insert(name, &"0123456789abcdef".repeat(4)),
             Some((_, "env")) => files.insert(name, "SECRET=0123456789abcdef"),
             Some((path, "csv")) if path.ends_with("/rtt") => files.insert(name, RTT_TABLE),
             _ => {}
