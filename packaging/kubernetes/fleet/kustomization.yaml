@@ -1,5 +1,5 @@
 # Runs three steerdns pods as a fleet behind a load balancer. The pods share overrides, DNSSEC keys and dynamic records, and store them
-# on persistent volumes. Create the Secrets first, and then run `kubectl apply --kustomize packaging/kubernetes/fleet`. See docs/install.md.
+# on persistent volumes. Create the Secrets first, and then run `kubectl apply --kustomize packaging/kubernetes/fleet`. See docs/containers.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: steerdns

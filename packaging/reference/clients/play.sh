@@ -1,5 +1,5 @@
 #!/bin/bash
-# Plays a stream over RTMP until it ends, and reconnects after a failure (docs/streaming.md).
+# Plays a stream over RTMP until it ends, and reconnects after a failure (docs/players.md).
 # Usage: play.sh STREAM FORMAT PRIMARY [BACKUP], such as `play.sh show mpegts play.live.example.com play-backup.live.example.com | ffplay -`
 #
 # - A viewer cannot distinguish the end of a stream from an encoder's failover, so the script ends once reachable servers

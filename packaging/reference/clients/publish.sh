@@ -1,5 +1,5 @@
 #!/bin/bash
-# Publishes a stream until its input ends, and reconnects after a failure (docs/streaming.md).
+# Publishes a stream until its input ends, and reconnects after a failure (docs/players.md).
 # Usage: publish.sh INPUT KEY PRIMARY [BACKUP], such as `publish.sh show.flv show ingest.live.example.com ingest-backup.live.example.com`
 # A file starts over at each reconnection.
 #

@@ -475,10 +475,9 @@ fn both_runbooks_describe_the_resolution_of_the_same_alerts() {
 fn alerts_that_should_page_are_the_critical_ones() {
     let critical = AlertKind::ALL.into_iter().filter(|kind| kind.severity().name() == "critical");
     let critical: BTreeSet<&str> = critical.map(|kind| kind.name()).collect();
-    for (path, heading) in [
-        ("docs/monitoring.md", "# Alerts that should page\n"),
-        ("docs/zh/alerts.md", "# 需要呼叫值班人员的告警\n"),
-    ] {
+    for (path, heading) in
+        [("docs/production.md", "# Critical alerts\n"), ("docs/zh/alerts.md", "# 需要呼叫值班人员的告警\n")]
+    {
         let page = read_repo_file(path);
         let section = page.split_once(heading).unwrap().1.split("\n#").next().unwrap();
         let rows = section.lines().filter(|line| line.starts_with("| ["));

@@ -133,7 +133,7 @@ fn every_media_server_refers_to_the_one_recipe_for_traffic() {
 
 #[test]
 fn obs_retry_advice_outlasts_a_publish_check_and_the_ttl() {
-    let mut paragraphs = include_str!("../../../docs/streaming.md").split("\n\n");
+    let mut paragraphs = include_str!("../../../docs/players.md").split("\n\n");
     let advice = paragraphs.find(|paragraph| paragraph.starts_with("In OBS")).unwrap();
     let seconds = advice.split_once("at least").unwrap().1.split_whitespace().next().unwrap();
     let check = HealthCheck {

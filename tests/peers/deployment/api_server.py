@@ -100,7 +100,7 @@ def check_fleet(commands: str) -> None:
 
 
 def main() -> None:
-    section = (REPO_ROOT / "docs/install.md").read_text().split("\n## Kubernetes\n")[1].split("\n## ")[0]
+    section = (REPO_ROOT / "docs/containers.md").read_text().split("\n## Kubernetes\n")[1].split("\n## ")[0]
     readme = (REPO_ROOT / "packaging/kubernetes/README.md").read_text()
     fleet_commands, load_balancer_commands, host_commands = re.findall(r"```sh\n(.*?)```", section + readme, re.DOTALL)
     check_fleet(fleet_commands)

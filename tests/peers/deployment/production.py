@@ -346,7 +346,7 @@ def main(directory: Path) -> None:
         assert old in page, old
         page = page.replace(old, new)
     _, install, zones, first, *rest = page.split("\n## ")
-    assert "```" not in install
+    assert "```console" not in install
     secrets, first = first.split("On `ns1`, create")
     create_workstation(directory)
     canaries = start_canaries(first)

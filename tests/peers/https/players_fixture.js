@@ -1,4 +1,4 @@
-// Fixture for the player tests: clusters with a live stream, a steerdns server and the players. The steering snippets come from docs/streaming.md.
+// Fixture for the player tests: clusters with a live stream, a steerdns server and the players. The snippets come from the manual.
 "use strict";
 const { execFileSync, spawn } = require("node:child_process");
 const fs = require("node:fs");
@@ -26,7 +26,7 @@ const scripts = {
 const players = process.env.PLAYER ? [process.env.PLAYER] : Object.keys(scripts);
 
 const workPath = (name) => path.join(directory, name);
-const manual = fs.readFileSync(path.join(__dirname, "../../../docs/streaming.md"), "utf8");
+const manual = ["players.md", "streaming.md"].map((page) => fs.readFileSync(path.join(__dirname, "../../../docs", page), "utf8")).join("");
 const docsSnippet = (prefix) => manual.match(new RegExp("```\\w+\n(" + prefix + "[^`]*)```"))[1];
 const waitUntil = async (description, condition) => {
   for (const started = Date.now(); Date.now() - started < TIMEOUT_MS; await new Promise((resolve) => setTimeout(resolve, 50))) {

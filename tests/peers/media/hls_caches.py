@@ -208,7 +208,7 @@ def assert_segments_were_cached(edge: Edge) -> None:
 
 
 def assert_playlist_is_redundant(edge: Edge, stream: str, track_count: int) -> None:
-    """Expects the three entries of docs/streaming.md, each with all tracks on its own hostname."""
+    """Expects the three entries of docs/players.md, each with all tracks on its own hostname."""
     primary, backup = PLAY_HOSTNAMES
     path = f"/watch/{stream}/all.m3u8"
     playlist = edge.fetch(path, "-H", f"Host: {primary}")

@@ -190,8 +190,10 @@ fn srs_heartbeat_recipe_authenticates_and_rejections_are_logged_without_the_toke
     let clusters = std::fs::read_to_string(fixture.path("zones/clusters.toml")).unwrap();
     fixture.write_file("zones/clusters.toml", &format!("{clusters}\n[balance]\nenabled = false\n"));
     let server = fixture.start_warm_server();
-    let recipe =
-        include_str!("../../../docs/load-balancing.md").split_once("url http://ADMIN_ADDRESS").unwrap().1;
+    let recipe = include_str!("../../../docs/load-balancing-reference.md")
+        .split_once("url http://ADMIN_ADDRESS")
+        .unwrap()
+        .1;
     // SRS sends neither the query nor an `Authorization` header.
     let path = recipe.split(['?', ';']).next().unwrap();
     let body = r#"{"device_id": "sin/sin-1", "summaries": {"data": {"system": {"cpu_percent": 0.5}}}}"#;
