@@ -135,7 +135,7 @@ enum CliSubcommand {
     ///
     /// The nodes are omitted from new DNS responses. Their health checks continue, and clients that already
     /// use them stay connected. The command reports how long caches may still return the nodes.
-    Drain(control::drain::DrainArgs),
+    Drain(control::drain::MarketDrainArgs),
     /// Force nodes down, regardless of health checks.
     Down(control::drain::DrainArgs),
     /// Force nodes up, regardless of health checks.
@@ -232,7 +232,7 @@ impl CommandLine {
             Some(CliSubcommand::Top(top)) => top.run(),
             Some(CliSubcommand::Audit(audit)) => audit.run(),
             Some(CliSubcommand::Report(report)) => report.run(),
-            Some(CliSubcommand::Drain(set)) => set.run("drain"),
+            Some(CliSubcommand::Drain(drain)) => drain.run(),
             Some(CliSubcommand::Down(set)) => set.run("down"),
             Some(CliSubcommand::Up(set)) => set.run("up"),
             Some(CliSubcommand::Clear(clear)) => clear.run(),
@@ -250,18 +250,21 @@ impl CommandLine {
 }
 
 /// Returns the command's name if it would act on this machine's files, although the environment names a remote server.
-fn find_local_only_command(matches: &ArgMatches) -> Option<&str> {
+fn find_local_only_command(matches: &ArgMatches) -> Option<String> {
     read_env_var(SERVER_ENV_VAR)?;
     let (name, arguments) = matches.subcommand()?;
     let is_local_only = match name {
-        "alert" | "backup" | "key" | "restore" => true,
+        "alert" | "backup" | "key" => true,
+        "restore" => !arguments.get_flag("check"),
         "fleet" => arguments.subcommand_name() != Some("remove"),
         _ => false,
     };
 
     let mut levels = std::iter::successors(Some(arguments), |level| Some(level.subcommand()?.1));
     let has_config = levels.any(|level| level.ids().any(|id| id == "explicit_path"));
-    (is_local_only && !has_config).then_some(name)
+    (is_local_only && !has_config).then(|| {
+        arguments.subcommand_name().map_or_else(|| name.to_owned(), |action| format!("{name} {action}"))
+    })
 }
 
 fn print_version(verbose: bool) -> ExitCode {

@@ -110,11 +110,16 @@ impl ExplainArgs {
         let loaded =
             ConfigLoader { adjust: &skip_expectations, ..ConfigLoader::new(self.server.config_path()?) }
                 .load();
-        let LoadedConfig { server, plan, geo_data: geography, locations, .. } =
+        let LoadedConfig { server, plan, geo_data: geography, locations, geo_fingerprint, .. } =
             loaded.map_err(format_full_diagnostics)?;
+        let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let live = (!self.down.is_empty() && !self.offline).then(|| LiveServer::fetch(&self.server));
         let plan = match &live {
-            Some(Ok(live)) => live.inventory_nodes().apply_to(&plan.into()),
+            Some(Ok(live)) => live.inventory_nodes().apply_to(&live.apply_market_drains(
+                plan.into(),
+                &locations,
+                geo_fingerprint,
+            )),
             _ => add_stored_nodes(plan, &server.state),
         };
         let (plan, dynamic) = add_dynamic_nodes(plan, &server.state);
@@ -147,7 +152,6 @@ impl ExplainArgs {
             ));
         }
 
-        let locations = locations.unwrap_or_else(LocationTable::new_empty);
         let (predicted, now) = simulation.predict_snapshot(&down, &locations);
         let snapshot = Snapshot { dynamic: Arc::new(dynamic), ..predicted };
         let locate = |address| Ok(geography.lookup_vicinity(address, &locations));

@@ -12,6 +12,7 @@ use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 /// What the running server has reported about itself.
 pub(crate) struct LiveServer {
@@ -36,6 +37,20 @@ impl LiveServer {
 
     pub(crate) fn inventory_nodes(&self) -> StoredNodes {
         StoredNodes::from_memberships(self.state.inventories.clone())
+    }
+
+    /// Returns `plan` with the server's drains for some clients. `geo_fingerprint` identifies `locations`.
+    pub(crate) fn apply_market_drains(
+        &self,
+        plan: Arc<Plan>,
+        locations: &LocationTable,
+        geo_fingerprint: u64,
+    ) -> Arc<Plan> {
+        let drains = self.state.market_drains();
+        if drains.is_empty() {
+            return plan;
+        }
+        Arc::new(plan.with_market_maps(plan.compile_market_drains(drains, locations, geo_fingerprint)))
     }
 
     /// Starts from the server's state, with the nodes in `down` down as well. Also describes that state and

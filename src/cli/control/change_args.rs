@@ -9,6 +9,8 @@ use crate::cli::support::control_client::{ControlClient, ControlError, extract_o
 use crate::cli::support::offline_change::login_name;
 use crate::cli::support::output::OutputFormat;
 use crate::cli::{encode_query, print_stdout, report_failure, write_stdout};
+use steerdns_core::health::overrides::MARKET_SEPARATOR;
+use steerdns_core::steering::market::Market;
 use steerdns_io::admin::client::AdminEndpoint;
 use steerdns_io::admin::requests::to_query_string;
 
@@ -45,6 +47,7 @@ impl ChangeArgs {
 
     /// Checks with the running server that `target` matches at least one node.
     pub(crate) fn validate_target(&self, target: &str) -> Result<(), ControlError> {
+        let target = target.split(MARKET_SEPARATOR).next().unwrap_or(target);
         self.server.get(&format!("/nodes?{}", encode_query([("target", target)]))).map(drop)
     }
 
@@ -95,5 +98,13 @@ impl ChangeArgs {
     /// Prints a local `message` as if it were the server's reply.
     pub(super) fn print_message(&self, message: &str) {
         _ = self.print_outcome(&serde_json::json!({ "outcome": message }).to_string());
+    }
+}
+
+/// Makes `targets` apply only to the clients of `market`, if there is one.
+pub(super) fn restrict_targets(targets: &mut [String], market: Option<&Market>) {
+    let Some(market) = market else { return };
+    for target in targets {
+        *target = format!("{target}{MARKET_SEPARATOR}{market}");
     }
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use super::change_args::ChangeArgs;
+use super::change_args::{ChangeArgs, restrict_targets};
 use super::polling::{parse_timeout, poll_server};
 use crate::cli::support::control_client::ControlError;
 use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::format_duration;
 use steerdns_core::observability::status::TargetStatus;
 use steerdns_core::observability::status::node_survey::PendingNode;
+use steerdns_core::steering::market::Market;
 use steerdns_io::admin::requests::ClearOverrideRequest;
 
 /// Clear a drain, down or up override.
@@ -31,6 +32,9 @@ pub(crate) struct ClearOverrideArgs {
         hide_default_value = true
     )]
     why: String,
+    /// Clear the drain that was set for these clients, such as `country:VN`
+    #[arg(long, value_name = "CLIENTS", conflicts_with = "wait")]
+    for_clients: Option<Market>,
     /// Clear only an override that was set with --local
     #[arg(long = "local", visible_alias = "here")]
     here: bool,
@@ -49,7 +53,8 @@ pub(crate) struct ClearOverrideArgs {
 
 impl ClearOverrideArgs {
     /// A target that has no override does not stop the others.
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(mut self) -> ExitCode {
+        restrict_targets(&mut self.targets, self.for_clients.as_ref());
         if self.wait {
             return self.clear_and_wait().map_or_else(report_failure, |()| ExitCode::SUCCESS);
         }

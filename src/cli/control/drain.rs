@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::change_args::restrict_targets;
 use super::drain_wait::{AwaitedOverride, SkippedWaits, wait_until_safe_to_stop};
 use super::overrides::SetOverrideArgs;
 use super::polling::parse_timeout;
@@ -15,11 +16,30 @@ use crate::cli::{encode_query, report_failure};
 use steerdns_config::text::duration::parse_duration;
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::status::{ClusterStatus, OverrideStatus, ServerStatus, TargetStatus};
+use steerdns_core::steering::market::Market;
 use steerdns_io::admin::responses::ChangeOutcome;
 
 /// By how many seconds an override's reported duration may differ from the requested one, because of rounding
 /// and propagation through a fleet.
 const LENGTH_TOLERANCE_SECS: u64 = 2;
+
+/// The arguments of `drain`, which has one flag more than `down`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct MarketDrainArgs {
+    #[command(flatten)]
+    drain: DrainArgs,
+    /// Move only these clients off a site, role, region or CDN, such as `country:VN` or `asn:45899,country:VN`; the
+    /// other keys are `continent`, `subdivision` and `prefix`
+    #[arg(long, value_name = "CLIENTS")]
+    for_clients: Option<Market>,
+}
+
+impl MarketDrainArgs {
+    pub(crate) fn run(mut self) -> ExitCode {
+        restrict_targets(&mut self.drain.set.targets, self.for_clients.as_ref());
+        self.drain.run("drain")
+    }
+}
 
 /// Removes nodes from rotation.
 #[derive(Debug, clap::Args)]
@@ -141,6 +161,10 @@ fn resolve_target(
     clusters: &[ClusterStatus],
     target: &str,
 ) -> Result<String, String> {
+    if let Ok(market @ NodeSelector::Market { .. }) = NodeSelector::parse(target) {
+        return Ok(market.to_string());
+    }
+
     let path = format!("/nodes?{}", encode_query([("target", target)]));
     let nodes: Vec<TargetStatus> = server.get_typed(&path)?;
     let is_cluster = clusters.iter().any(|cluster| cluster.has_name(&target.to_ascii_lowercase()));

@@ -12,7 +12,8 @@ use crate::cli::support::control_client::{ControlClient, ControlError, parse_rep
 use crate::cli::support::status_text::{format_override, scheduled_start};
 use crate::cli::{print_stderr, print_stdout, report_failure};
 use steerdns_config::text::duration;
-use steerdns_core::observability::status::OverrideStatus;
+use steerdns_core::observability::status::{MarketStatus, OverrideStatus};
+use steerdns_core::steering::market::Market;
 use steerdns_io::admin::requests::OverrideRequest;
 
 /// Sets an override.
@@ -21,7 +22,7 @@ pub(crate) struct SetOverrideArgs {
     /// Nodes to override: `CLUSTER`, `CLUSTER/NODE`, `NODE`, `region:NAME` or an IP address; `*` in a name
     /// matches any characters
     #[arg(value_name = "TARGET", required = true)]
-    targets: Vec<String>,
+    pub(super) targets: Vec<String>,
     /// Start time, such as "2027-01-10 02:00" (UTC) or "2027-01-10 02:00+07:00" [default: now]
     #[arg(long, value_name = "TIME")]
     pub(super) at: Option<String>,
@@ -154,6 +155,17 @@ fn export_as_toml(overrides: &[OverrideStatus]) -> String {
             out += &format!(
                 "# skipped `{verdict} {target}`, which starts at {start_time}: overrides in the \
                  configuration cannot be scheduled\n"
+            );
+            continue;
+        }
+
+        if let Some(MarketStatus { clients, clusters }) = &entry.market
+            && let Ok(market) = clients.parse::<Market>()
+        {
+            out += &format!(
+                "# `{verdict} {target}` as a lasting rule; add it to each service or policy that can select the cluster:\n\
+                 [[service.NAME.rule]]\nfrom = {}\navoid = {clusters:?}\n",
+                market.to_toml()
             );
             continue;
         }

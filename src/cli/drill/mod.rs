@@ -154,9 +154,11 @@ impl DrillArgs {
             LiveServer::fetch_if_running(&self.server)?
         };
         let state_dir = &loaded.server.state;
+        let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
         let plan = match &live {
             Some(live) => {
-                add_dynamic_nodes(live.inventory_nodes().apply_to(&loaded.plan.into()), state_dir).0
+                let plan = live.apply_market_drains(loaded.plan.into(), &locations, loaded.geo_fingerprint);
+                add_dynamic_nodes(live.inventory_nodes().apply_to(&plan), state_dir).0
             }
             None => add_stored_nodes(loaded.plan, state_dir),
         };
@@ -168,7 +170,6 @@ impl DrillArgs {
         let kill = resolve_all(&self.kill)?;
         let down = resolve_all(&self.down)?;
 
-        let locations = loaded.locations.unwrap_or_else(LocationTable::new_empty);
         let (simulation, demand, notes) = match &live {
             Some(live) => {
                 let (simulation, mut notes) = live.start_simulation(&plan, &down);

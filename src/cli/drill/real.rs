@@ -332,7 +332,7 @@ mod tests {
         });
         let status = serde_json::from_value(status).unwrap();
         let faults = |seen: bool, last_answer_secs: Option<f64>| {
-            let mut monitor = DrillMonitor::new(&description).unwrap();
+            let mut monitor = DrillMonitor::new(&description, DrillClient::new("127.0.0.1:53".parse().unwrap()));
             let stats = &mut monitor.queries[0];
             (stats.queries_sent, stats.seen, stats.last_answer_s) = (9, seen, last_answer_secs);
             monitor.into_report(&description, &status, false).faults

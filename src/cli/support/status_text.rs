@@ -254,7 +254,11 @@ pub(crate) fn format_override(entry: &OverrideStatus) -> String {
     let start = scheduled_start(entry).map_or_else(String::new, |(starts_in_secs, start_time)| {
         format!("starts at {start_time} (in {}), ", format_time_span(Duration::from_secs(starts_in_secs)))
     });
-    let nodes = format_count(entry.machines.unwrap_or(entry.nodes.len()), "node");
+    let nodes = match &entry.market {
+        Some(market) if market.clusters.is_empty() => "matches no cluster".into(),
+        Some(_) => "these clients only".into(),
+        None => format_count(entry.machines.unwrap_or(entry.nodes.len()), "node"),
+    };
     let renamed = match entry.current_targets.is_empty() {
         true => String::new(),
         false => format!(" (now {})", entry.current_targets.join(", ")),

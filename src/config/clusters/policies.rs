@@ -12,7 +12,7 @@ use crate::document::{ConfigValue, SpannedValue, TableReader, reject_duplicates}
 use crate::text::geo_codes;
 use crate::text::networks;
 use steerdns_core::steering::distance::DistanceModel;
-use steerdns_core::steering::rules::{ClientMatch, QualityWeight, SpreadPrefixLen};
+use steerdns_core::steering::rules::{ClientMatch, QualityWeight, RuleKind, SpreadPrefixLen};
 use steerdns_core::topology::geo::location::Prefix;
 
 /// A parsed policy. Clusters are still names, not IDs, and referenced files have not been read.
@@ -83,6 +83,9 @@ pub struct RawRule {
     pub distance_groups: Vec<Range<usize>>,
     /// How the rule divides its clients among clusters; `None` inherits the policy's share.
     pub share: Option<RawShare>,
+    /// The clusters or regions that rank last.
+    pub avoid: Vec<SpannedValue<Arc<str>>>,
+    pub kind: RuleKind,
 }
 
 /// The clusters of a rule, named by key or region.
@@ -151,13 +154,14 @@ fn parse_quality_weight(value: &ConfigValue<'_>) -> Option<QualityWeight> {
 
 /// Warns about a rule that follows a catch-all rule.
 fn warn_unreachable_rules(rules: &[RawRule], diagnostics: &DiagnosticSink) {
-    let Some(catch_all_index) = rules.iter().position(|rule| rule.is_catch_all) else { return };
-    if let Some(next) = rules.get(catch_all_index + 1) {
+    let mut ordered = rules.iter().filter(|rule| rule.kind == RuleKind::Order);
+    let Some(catch_all) = ordered.find(|rule| rule.is_catch_all) else { return };
+    if let Some(next) = ordered.next() {
         let diagnostic =
             Diagnostic::warning(next.span.clone(), "unreachable rule: an earlier rule matches all clients");
         diagnostics.push(
             diagnostic
-                .with_related(rules[catch_all_index].span.clone(), "this rule has no `from` conditions")
+                .with_related(catch_all.span.clone(), "this rule has no `from` conditions")
                 .with_hint("the first matching rule applies; move the catch-all rule to the end"),
         );
     }
@@ -190,6 +194,8 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
         order: RawClusterOrder::Invalid,
         distance_groups: Vec::new(),
         share: None,
+        avoid: Vec::new(),
+        kind: RuleKind::Order,
     };
     if let Some(value) = table.take("from") {
         parse_rule_match(&value, &mut rule);
@@ -206,6 +212,8 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
 
     let raw_share = table.take("share");
     rule.share = raw_share.as_ref().and_then(parse_share);
+    let avoid = table.take("avoid");
+    rule.avoid = avoid.as_ref().map(|value| parse_cluster_list(value).value).unwrap_or_default();
 
     rule.order = match (prefer, only) {
         (Some((_, prefer)), None) => RawClusterOrder::Prefer(prefer.value),
@@ -216,6 +224,10 @@ fn parse_rule(value: &ConfigValue<'_>) -> Option<RawRule> {
             RawClusterOrder::Invalid
         }
         (None, None) if raw_share.is_some() => RawClusterOrder::Prefer(Vec::new()),
+        (None, None) if avoid.is_some() => {
+            rule.kind = RuleKind::Avoid;
+            RawClusterOrder::Prefer(Vec::new())
+        }
         (None, None) => {
             table.report_missing("prefer");
             RawClusterOrder::Invalid

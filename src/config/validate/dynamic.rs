@@ -383,7 +383,7 @@ fn remap_cluster_ids(policy: &Policy, ids: &HashMap<ClusterId, ClusterId>) -> Po
     let mut policy = policy.clone();
     let rule_ids = policy.rules.iter_mut().flat_map(|rule| {
         let (RuleOrder::Prefer(clusters) | RuleOrder::Only(clusters)) = &mut rule.order;
-        clusters
+        clusters.iter_mut().chain(&mut rule.avoid)
     });
     let share_ids =
         policy.shares.iter_mut().flat_map(|share| &mut share.groups).flat_map(|group| &mut group.clusters);

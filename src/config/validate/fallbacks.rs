@@ -8,7 +8,7 @@ use super::services::{ResolvedService, format_service_name};
 use crate::clusters::shares::OWN_GROUP;
 use crate::diagnostic::Diagnostic;
 use steerdns_core::base::text::format_and_more;
-use steerdns_core::steering::rules::{ClientMatch, Policy, RuleOrder};
+use steerdns_core::steering::rules::{ClientMatch, Policy, RuleKind, RuleOrder};
 use steerdns_core::topology::cluster::{ClusterId, Inventory};
 
 pub(super) fn check_fallbacks(
@@ -115,7 +115,7 @@ fn is_named(policy: &Policy, id: ClusterId) -> bool {
 
 /// Returns whether some clients match no `only` rule.
 fn has_unrestricted_clients(policy: &Policy) -> bool {
-    for rule in &policy.rules {
+    for rule in policy.rules.iter().filter(|rule| rule.kind == RuleKind::Order) {
         match rule.order {
             RuleOrder::Prefer(_) => return true,
             RuleOrder::Only(_) if rule.clients == ClientMatch::default() => return false,

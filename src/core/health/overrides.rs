@@ -19,7 +19,7 @@ pub use self::lifecycle::{OverrideEvent, OverrideStage};
 pub use self::persistence::OverrideEntry;
 pub use self::renames::Coverage;
 pub use self::scheduled::ScheduledStart;
-pub use self::selector::NodeSelector;
+pub use self::selector::{MARKET_SEPARATOR, NodeSelector};
 use crate::topology::cluster::{Cluster, Node, OverrideKind};
 
 /// The maximum number of active and scheduled runtime overrides. Any more belong in the configuration.
@@ -102,6 +102,14 @@ impl RuntimeOverride {
     }
 }
 
+fn sort_markets<'o>(overrides: impl Iterator<Item = &'o Arc<RuntimeOverride>>) -> Vec<NodeSelector> {
+    let markets = overrides.map(|runtime| &runtime.target).filter(|target| target.is_market());
+    let mut targets: Vec<NodeSelector> = markets.cloned().collect();
+    targets.sort_by_cached_key(NodeSelector::to_string);
+    targets.dedup();
+    targets
+}
+
 /// The override that currently applies to a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveOverride {
@@ -136,6 +144,25 @@ impl OverrideStore {
     /// Yields the earliest first.
     pub fn scheduled_overrides(&self) -> impl Iterator<Item = &Arc<RuntimeOverride>> {
         self.current.iter().filter(|entry| !entry.has_started()).map(|entry| &entry.runtime)
+    }
+
+    /// Returns the targets of the active drains for some clients, in a fixed order.
+    pub fn market_drains(&self) -> Vec<NodeSelector> {
+        sort_markets(self.active_overrides())
+    }
+
+    /// Returns what [`Self::market_drains`] will be after the next of them starts or ends, if that is before `limit`.
+    pub fn next_market_drains(&self, limit: Instant) -> Option<Vec<NodeSelector>> {
+        let markets = self.current.iter().filter(|entry| entry.runtime.target.is_market());
+        let changes = markets.clone().filter_map(|entry| {
+            if entry.has_started() { entry.runtime.until } else { Some(entry.runtime.start_time()) }
+        });
+        let next = changes.min().filter(|next| *next < limit)?;
+
+        let runtimes = markets.map(|entry| &entry.runtime);
+        Some(sort_markets(
+            runtimes.filter(|runtime| runtime.start_time() <= next && !runtime.is_expired(next)),
+        ))
     }
 
     /// Returns the overrides that expired within [`EXPIRED_RETENTION`] and whose target has no newer one.

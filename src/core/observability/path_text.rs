@@ -2,17 +2,27 @@
 
 use crate::authority::plan::Plan;
 use crate::base::text::join_truncated;
+use crate::health::overrides::NodeSelector;
 use crate::steering::path_trouble::{PathClients, TroubledPath};
 use crate::steering::rules::PathTrouble;
 use crate::topology::cluster::{ClusterId, Inventory};
 
 const PATHS_PER_NOTE_MAX: usize = 2;
 
-/// Names the first troubled paths to `cluster`, if it has any, and counts the others.
+/// Names the first drained markets and troubled paths of `cluster`, if it has any, and counts the others.
 pub fn describe_paths_to_cluster(plan: &Plan, cluster: ClusterId) -> Option<String> {
+    let mut notes = Vec::new();
+    for drain in &plan.market_drains {
+        if let NodeSelector::Market { clients, .. } = drain
+            && drain.market_clusters(&plan.inventory).any(|id| id == cluster)
+        {
+            notes.push(format!("drained for {clients}"));
+        }
+    }
+
     let paths = plan.troubled_paths.iter().filter(|path| path.cluster == cluster);
-    let note =
-        join_truncated(paths.map(|path| describe_troubled_path(path, &plan.inventory)), PATHS_PER_NOTE_MAX);
+    notes.extend(paths.map(|path| describe_troubled_path(path, &plan.inventory)));
+    let note = join_truncated(notes, PATHS_PER_NOTE_MAX);
     (!note.is_empty()).then_some(note)
 }
 

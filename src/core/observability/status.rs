@@ -260,6 +260,9 @@ pub struct OverrideStatus {
     pub machines: Option<usize>,
     /// Which of `nodes` have their own override in the configuration.
     pub in_files: Vec<String>,
+    /// Set for a drain of some clients, which matches no node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub market: Option<MarketStatus>,
     #[serde(rename = "kept", default = "assume_persisted")]
     pub is_persisted: bool,
     /// What remains before the nodes can be stopped. `None` for an `up` override, or if its nodes are gone.
@@ -277,6 +280,14 @@ pub struct FileFaultStatus {
     /// When the fault started (RFC 3339).
     pub since: String,
     pub what: Arc<str>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MarketStatus {
+    /// In the syntax of `--for-clients`.
+    pub clients: String,
+    /// The keys of the clusters that these clients avoid.
+    pub clusters: Vec<String>,
 }
 
 /// The part of the fleet's status that the dashboard and the commands show.

@@ -279,23 +279,26 @@ impl RankedListsBuilder {
             classes: HashMap::default(),
             sums: Vec::new(),
             profile_lists: Vec::with_capacity(profiles.len()),
-            is_rule_used: vec![false; ranker.rule_count()],
+            is_rule_used: (0..ranker.rule_count()).map(|rule| ranker.is_idle_avoid(rule)).collect(),
             cost_buffer: Vec::new(),
         };
 
         let mut client_costs = ClientCosts::default();
         let mut class = ClientClass::default();
-        // Profiles with the same location are adjacent here. They share their costs unless the RTT table has
-        // rows for their prefixes.
+        // Profiles with the same location are adjacent here. Most share their costs.
         let mut costed_location = None;
         let mut weights = HashMap::default();
         for &(location_index, match_id, segment_count) in profiles {
             let location = &locations[location_index as usize];
             let prefix_match = &prefix_matches.matches[match_id as usize];
-            if costed_location != Some(location_index) || !prefix_match.rtt_rows.is_empty() {
+            let has_own_costs = ranker.has_own_costs(prefix_match);
+            if costed_location != Some(location_index) || has_own_costs {
                 builder.flush_costs(ranker, &client_costs, &mut weights);
                 ranker.compute_costs(location, prefix_match, &mut client_costs);
-                costed_location = prefix_match.rtt_rows.is_empty().then_some(location_index);
+                costed_location = (!has_own_costs).then_some(location_index);
+                for (rule, _) in ranker.find_avoiding_rules(location, prefix_match) {
+                    builder.is_rule_used[*rule] = true;
+                }
             } else {
                 ranker.sort_by_cost(&mut client_costs);
             }

@@ -600,6 +600,7 @@ mod tests {
             order: RuleOrder::Only(vec![cluster_id("fra")]),
             distance_groups: Vec::new(),
             share: None,
+            ..PolicyRule::default()
         }];
         let map = compile_for_test(&policy, &locations);
         let entry = map.lookup(ip("11.0.0.0"));

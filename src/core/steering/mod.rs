@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! rules, service, svcb_srv   the configured policies, services and their HTTPS/SVCB/SRV records
+//! market            the clients of a drain, as an operator writes them
 //! prefix_match      address -> the policy prefixes that contain it
 //! rtt_lookup        client -> the rows of the policy's RTT table that apply
 //! path_trouble      the rows of an RTT table -> the paths that are unreachable or slower than usual
@@ -50,6 +51,7 @@ pub(crate) mod fail_open;
 pub mod failover_load;
 pub mod learn;
 pub mod map_sharing;
+pub mod market;
 pub mod node_assignment;
 pub(crate) mod path_cost;
 pub mod path_trouble;

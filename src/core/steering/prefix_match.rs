@@ -220,6 +220,7 @@ pub(super) mod tests {
             order,
             distance_groups: Vec::new(),
             share: None,
+            ..PolicyRule::default()
         }
     }
 

@@ -6,7 +6,7 @@
 //!     the first matching rule: prefer, only
 //!       head: by cost     tail: by distance from the nearest hub, or from the best cluster that no rule lists
 //!         a CDN without a location: after the near clusters
-//!         last: the clusters that the client cannot reach
+//!         last: the clusters that the client cannot reach, or that a rule or a drain avoids
 //! ```
 
 use std::net::IpAddr;
@@ -46,6 +46,8 @@ pub struct RankedCluster {
     /// The cluster's cost for the client, in ms; never less than that of the cluster before it.
     pub cost_ms: f64,
     pub reason: RankReason,
+    /// A rule whose `avoid` applies to this client and cluster, as an index into [`Policy::rules`].
+    pub avoiding_rule: Option<usize>,
 }
 
 /// `candidates` are the policy's clusters that have addresses in the answer's family, in configuration order.
@@ -82,6 +84,10 @@ pub fn rank_clusters(
             rtt_row: client_costs.rtt_rows[position].map(|row| row as usize),
             cost_ms,
             reason: class.rank_reason(rank, position),
+            avoiding_rule: ranker
+                .find_avoiding_rules(location, &prefix_match)
+                .find(|(_, avoided)| avoided.contains(&position))
+                .map(|(rule, _)| *rule),
         }
     });
 
@@ -173,6 +179,7 @@ pub(super) mod tests {
             order,
             distance_groups: Vec::new(),
             share: None,
+            ..PolicyRule::default()
         }
     }
 

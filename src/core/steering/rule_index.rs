@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 use super::prefix_match::PrefixMatch;
-use super::rules::PolicyRule;
+use super::rules::{PolicyRule, RuleKind};
 use crate::topology::geo::location::{Continent, Country, GeoLocation, Subdivision};
 
 /// An index of the rules without prefixes, each under its most selective condition. Rules with prefixes are
@@ -33,7 +33,10 @@ impl<'p> RuleIndex<'p> {
             continents: HashMap::new(),
             catch_all: None,
         };
-        for (rule_index, rule) in (0..).zip(rules).filter(|(_, rule)| rule.clients.prefixes.is_none()) {
+        for (rule_index, rule) in (0..)
+            .zip(rules)
+            .filter(|(_, rule)| rule.kind == RuleKind::Order && rule.clients.prefixes.is_none())
+        {
             let clients = &rule.clients;
             match () {
                 () if !clients.asns.is_empty() => index_rule(&mut index.asns, &clients.asns, rule_index),
@@ -58,6 +61,7 @@ impl<'p> RuleIndex<'p> {
         let prefix_rules = prefix_match.rules.iter().take_while(|rule_index| **rule_index < first);
         first = prefix_rules
             .copied()
+            .filter(|rule_index| self.rules[*rule_index as usize].kind == RuleKind::Order)
             .find(|rule_index| conditions(rule_index).matches_location(location))
             .unwrap_or(first);
         // Each index has already matched its own condition, so only the remaining ones need checking.
@@ -133,6 +137,7 @@ mod tests {
             order: RuleOrder::Prefer(Vec::new()),
             distance_groups: Vec::new(),
             share: None,
+            ..PolicyRule::default()
         })
     }
 

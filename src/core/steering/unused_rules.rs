@@ -138,6 +138,7 @@ mod tests {
                 order: RuleOrder::Prefer(Vec::new()),
                 distance_groups: Vec::new(),
                 share: None,
+                ..PolicyRule::default()
             })
             .collect();
         compile_policy(&policy, &policy.clusters, &test_inventory(), &test_locations(), &Default::default())

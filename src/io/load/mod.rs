@@ -21,6 +21,7 @@ mod lint_ipv6;
 mod lint_location;
 mod lint_no_effect;
 pub mod lint_permissions;
+pub mod location_source;
 pub mod map_cache;
 mod maps;
 mod parse_cache;

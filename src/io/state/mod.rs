@@ -89,8 +89,14 @@ use steerdns_core::health::target_status::MAX_VERDICT_AGE;
 
 /// The files that must be preserved, but are not quarantined at startup. The valid entries of a corrupt log or
 /// list of overrides are still used, and quarantining the fleet credentials would not help.
-const UNCHECKED_FILES: [&str; 5] =
-    [AUDIT_FILE, audit::ROTATED_FILE, CREDENTIALS_FILE, OVERRIDES_FILE, JOURNAL_FILE];
+const UNCHECKED_FILES: [&str; 6] = [
+    AUDIT_FILE,
+    audit::ROTATED_FILE,
+    CREDENTIALS_FILE,
+    OVERRIDES_FILE,
+    overrides::MARKETS_FILE,
+    JOURNAL_FILE,
+];
 /// The maximum size of a state file: about 200,000 verdicts or baselines, or 100,000 alerts.
 const MAX_FILE_BYTES: usize = 64 << 20;
 /// The version of the file formats.

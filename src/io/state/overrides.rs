@@ -13,13 +13,16 @@ use serde_json::Value;
 use super::{duration_to_millis, preserve_corrupt_file, read_json, time_since, write_json};
 use steerdns_core::health::clock_step::WallClock;
 use steerdns_core::health::overrides::{
-    Coverage, FleetStamp, NodeSelector, OverrideEntry, OverrideStage, RuntimeOverride, ScheduledStart,
+    Coverage, FleetStamp, MARKET_SEPARATOR, NodeSelector, OverrideEntry, OverrideStage, RuntimeOverride,
+    ScheduledStart,
 };
 use steerdns_core::topology::cluster::OverrideKind;
 
 /// The maximum age of an override. Without it, a clock that was set back far would produce absurd ages.
 const MAX_AGE: Duration = Duration::from_secs(10 * 365 * 86_400);
 pub const OVERRIDES_FILE: &str = "overrides.json";
+/// The drains for some clients, in the same format. In the other file, 0.8.0 would report them as corruption.
+pub(super) const MARKETS_FILE: &str = "markets.json";
 
 /// One override. Times are Unix milliseconds.
 #[derive(Serialize, Deserialize)]
@@ -86,7 +89,13 @@ pub fn write_overrides(
             fleet: entry.stamp.as_ref().map(|stamp| (stamp.clock, Arc::clone(&stamp.author))),
         },
     );
-    write_json(directory, OVERRIDES_FILE, &rows.collect::<Vec<_>>())
+
+    let (markets, others): (Vec<_>, Vec<_>) = rows.partition(|row| row.target.contains(MARKET_SEPARATOR));
+    write_json(directory, OVERRIDES_FILE, &others)?;
+    if markets.is_empty() && !directory.join(MARKETS_FILE).exists() {
+        return Ok(());
+    }
+    write_json(directory, MARKETS_FILE, &markets)
 }
 
 /// Returns the valid overrides and a message for each error; both are empty if the file does not exist. A
@@ -97,11 +106,29 @@ pub fn read_overrides(
     now: SystemTime,
     instant: Instant,
 ) -> (Vec<OverrideEntry>, Vec<String>) {
-    let path = directory.join(OVERRIDES_FILE);
+    let (mut overrides, mut errors) = read_file(directory, OVERRIDES_FILE, now, instant);
+    let (markets, market_errors) = read_file(directory, MARKETS_FILE, now, instant);
+
+    overrides.extend(markets);
+    errors.extend(market_errors);
+    (overrides, errors)
+}
+
+fn read_file(
+    directory: &Path,
+    name: &str,
+    now: SystemTime,
+    instant: Instant,
+) -> (Vec<OverrideEntry>, Vec<String>) {
+    let path = directory.join(name);
     let mut overrides = Vec::new();
     let mut errors = Vec::new();
-    let consequence = "all runtime overrides are lost";
-    let rows: Vec<Value> = read_json(directory, OVERRIDES_FILE, consequence, Ok).unwrap_or_else(|error| {
+    let consequence = if name == MARKETS_FILE {
+        "the drains for some clients are lost"
+    } else {
+        "all runtime overrides are lost"
+    };
+    let rows: Vec<Value> = read_json(directory, name, consequence, Ok).unwrap_or_else(|error| {
         errors.push(error);
         Vec::new()
     });

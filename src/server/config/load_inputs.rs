@@ -8,6 +8,7 @@ use crate::backup::last_good;
 use crate::dnssec::key_manager::KeyManager;
 use crate::error::SHUTTING_DOWN;
 use crate::listeners::cookie_secret::LocalCookieSecret;
+use crate::overrides::market_compiler::keep_market_drains;
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, check_probe_limits};
 use crate::requests::{ReloadJob, ReloadKind};
 use crate::transfers::zone_export::{SerialStore, build_zone_versions};
@@ -102,6 +103,7 @@ impl LoadInputs {
 
         if let Ok(loaded) = &mut load_result.result {
             cookie_secret.apply_to(loaded);
+            keep_market_drains(loaded, &current.plan.market_drains);
             let serial_warnings = build_zone_versions(loaded, Some(current), serial_store);
             let warning =
                 |message| Diagnostic { severity: Severity::Warning, ..Diagnostic::global_error(message) };

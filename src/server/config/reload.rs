@@ -51,6 +51,7 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::file_stamps::FileStamps;
 use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::location_source::LocationSource;
 use steerdns_io::load::{LoadedConfig, TrackedLoad};
 
 /// Runs reloads, one at a time.
@@ -318,6 +319,7 @@ impl ConfigReloader {
         }));
         self.config_tx.send_replace(Arc::clone(&self.active_config));
 
+        self.context.stats.state.set_location_source(LocationSource::new(&loaded));
         let LoadedConfig { mut plan, geo_data: geography, databases, .. } = loaded;
         let now = Instant::now();
         self.context.stats.state.set_geo_sources(ActiveGeoSources::new(geography), databases);

@@ -77,7 +77,12 @@ fn describe_overrides(publisher: &Publisher, plan: &Plan) -> (Vec<String>, Vec<S
 
     let active = || before.active_overrides().zip(after.active_overrides());
     let unmatched = active().filter(|(entry, followed)| {
-        entry.count_matching_nodes(old) > 0 && followed.count_matching_nodes(new) == 0 && !is_dynamic(entry)
+        let is_market_lost = entry.target.market_clusters(old).next().is_some()
+            && entry.target.market_clusters(new).next().is_none();
+        is_market_lost
+            || entry.count_matching_nodes(old) > 0
+                && followed.count_matching_nodes(new) == 0
+                && !is_dynamic(entry)
     });
     let unmatched: Vec<Arc<str>> = unmatched.map(|(entry, _)| entry.target.to_string().into()).collect();
 

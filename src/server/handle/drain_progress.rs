@@ -76,12 +76,16 @@ impl ServerHandle {
             }
             None => Vec::new(),
         };
+        let lost_servers =
+            self.fleet.get().map(|fleet| fleet.member().lost_peers(Instant::now())).unwrap_or_default();
+
         let stats = &self.context.stats;
         let mut tracker = stats.state.drain_tracker();
         tracker.update(DrainInputs {
             snapshot,
             steering: stats.state.steering_drain_timing(),
             pending_servers: &pending_servers,
+            lost_servers: &lost_servers,
             loads: &stats.state.load_reports(),
             pending_evictions: &stats.metrics.evictions.pending_addresses(),
             now: Instant::now(),

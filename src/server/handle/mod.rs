@@ -2,6 +2,7 @@
 
 pub(crate) mod drain_progress;
 pub(crate) mod drills;
+mod markets;
 mod node_survey;
 mod preview;
 
@@ -201,6 +202,8 @@ impl ServerHandle {
         let plan = Arc::clone(&self.context.snapshot_cell.load().plan);
         let mut change = validate_request(request, &plan.inventory, Instant::now(), unix_now())
             .map_err(AdminError::invalid)?;
+        let market = self.check_market(&change, request).await?;
+
         let fleet_guard = match self.fleet.wait_for_join().await.filter(|_| !request.here) {
             Some(fleet) => Some(fleet.lock_commands().await),
             None => None,
@@ -236,12 +239,17 @@ impl ServerHandle {
         })?;
         let state = if is_scheduled(&change) { "scheduled" } else { "in effect" };
         let resolved = Some(resolved_parameters(&change));
+        if change.target().is_market() && !is_scheduled(&change) {
+            message += &self.await_market_maps(change.target(), market).await?;
+        }
+
         let notes = match change {
             OverrideChange::Set(runtime) => {
                 let handle = self.clone();
                 let line = tokio::task::spawn_blocking(move || handle.describe_cache_time(&runtime)).await;
                 Vec::from_iter(line.unwrap_or_default())
             }
+            OverrideChange::Clear(target, _) if target.is_market() => Vec::new(),
             OverrideChange::Clear(target, _) => self.describe_obstacles(target).await,
         };
         for note in notes {

@@ -58,6 +58,7 @@ pub(super) fn prepare_clear(
         lines.push(match twin.or(bound.filter(|earlier| *earlier != target)) {
             Some(other) => format!("{target}: override cleared; the override on `{other}` still applies"),
             None if has_other => format!("{target}: override cleared; its other override still applies"),
+            None if target.is_market() => format!("{target}: override cleared"),
             None => format!("{target}: override cleared; health checks apply again"),
         });
     }

@@ -3,6 +3,7 @@
 mod clear;
 pub(crate) mod failback;
 pub(crate) mod lost;
+pub(crate) mod market_compiler;
 pub(crate) mod preview;
 mod start_time;
 mod unfit_nodes;
@@ -31,6 +32,7 @@ use steerdns_core::health::overrides::{
     ScheduledStart,
 };
 use steerdns_core::observability::path_text::describe_troubled_path;
+use steerdns_core::steering::market::Market;
 use steerdns_core::steering::rules::PathTrouble;
 use steerdns_core::topology::cluster::{ClusterId, Inventory, MinNodes, OverrideKind};
 use steerdns_core::topology::machines::count_machines;
@@ -150,13 +152,17 @@ pub(crate) fn validate_request(
             (false, true) => ClearScope::StartedBy(duration_to_millis(unix_time)),
             (false, false) => ClearScope::All,
         };
-        return Ok(OverrideChange::Clear(NodeSelector::parse(&request.target)?, scope));
+        return Ok(OverrideChange::Clear(normalize_market(NodeSelector::parse(&request.target)?)?, scope));
     }
 
-    let target = parse_unambiguous_selector(&request.target, inventory)?;
+    let target = normalize_market(parse_unambiguous_selector(&request.target, inventory)?)?;
     let invalid_verdict =
         || format!("invalid override `{verdict}`: expected `drain`, `down`, `up` or `clear`");
     let kind = OverrideKind::parse(verdict).ok_or_else(invalid_verdict)?;
+    if target.is_market() && kind != OverrideKind::Drain {
+        return Err(format!("only `drain` can apply to some clients, not `{verdict}`"));
+    }
+
     let reason = sanitize_line(&request.why);
     if reason.is_empty() {
         return Err("a reason is required (for example, `--reason \"disk replaced\"`)".into());
@@ -197,6 +203,29 @@ pub(crate) fn validate_request(
     }))
 }
 
+/// The spelling identifies an override, so a market gets its usual one.
+fn normalize_market(target: NodeSelector) -> Result<NodeSelector, String> {
+    let NodeSelector::Market { clusters, clients } = target else { return Ok(target) };
+    let clusters = NodeSelector::parse(&clusters.to_string().to_ascii_lowercase())?.into();
+    Ok(NodeSelector::Market { clusters, clients: clients.parse::<Market>()?.to_string().into() })
+}
+
+/// Like [`resolve_selector`], but also accepts a market, which must name whole clusters.
+fn resolve_override_target(target: &NodeSelector, inventory: &Inventory) -> Result<NodeSelector, AdminError> {
+    let not_found = |error: SelectorError| AdminError::not_found(error.to_string());
+    let NodeSelector::Market { clusters, .. } = target else {
+        return resolve_selector(target, inventory).map_err(not_found);
+    };
+    if target.market_clusters(inventory).next().is_some() {
+        return Ok(target.clone());
+    }
+
+    let node = resolve_selector(clusters, inventory).map_err(not_found)?;
+    Err(AdminError::invalid(format!(
+        "`{node}` selects nodes, but a drain for some clients applies to a whole site, role, region or CDN"
+    )))
+}
+
 /// Truncates operator input, replaces control characters with spaces, and trims the result.
 pub(crate) fn sanitize_line(text: &str) -> String {
     to_single_line(text, MAX_TEXT_CHARS).trim().to_owned()
@@ -211,8 +240,7 @@ pub(crate) fn prepare_change(
     let inventory = &publisher.plan().inventory;
     match change {
         OverrideChange::Set(entry) => {
-            let target = resolve_selector(&entry.target, inventory)
-                .map_err(|error| AdminError::not_found(error.to_string()))?;
+            let target = resolve_override_target(&entry.target, inventory)?;
             let count = count_selected_machines(&target, inventory);
             let overrides = publisher.overrides();
             // The spelling identifies an override in a fleet.
@@ -245,7 +273,11 @@ pub(crate) fn prepare_change(
                 }
                 None => "until cleared".into(),
             };
-            let count = format_count(count, "node");
+            let count = if entry.target.is_market() {
+                "these clients only".into()
+            } else {
+                format_count(count, "node")
+            };
             let start = entry.scheduled_start.map_or_else(String::new, |start| {
                 let delay = start.instant.saturating_duration_since(entry.since);
                 format!(
@@ -272,6 +304,10 @@ fn count_selected_machines(target: &NodeSelector, inventory: &Inventory) -> usiz
 
 /// Returns the snapshots and warnings for `entry`. The caller fills in the summary and the predecessor.
 fn predict_effect(publisher: &Publisher, entry: RuntimeOverride) -> OverrideEffect {
+    if entry.target.is_market() {
+        return OverrideEffect::from_fleet_change(OverrideChange::Set(entry));
+    }
+
     let before = publisher.simulate_no_change(entry.since);
     if !entry.kind.is_withdrawal() {
         let warnings = unfit_nodes::describe_unfit_nodes(&before, &entry);

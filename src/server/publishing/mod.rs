@@ -20,6 +20,7 @@ use crate::dnssec::presign::PresignTrigger;
 use crate::error::ReplySender;
 use crate::history::recorder::RecorderHandle;
 use crate::inventory::report::persist_memberships;
+use crate::overrides::market_compiler::MarketCompiler;
 use crate::overrides::{self, OverrideEffect, failback};
 use crate::process::threads::{delaying_interval, spawn_named};
 use crate::removal_guard::OperatorConfirmation;
@@ -58,6 +59,7 @@ pub(crate) struct PublishingTask {
     pub(crate) requests: PublisherReceiver,
     pub(crate) reloader: ConfigReloader,
     pub(crate) drill_runner: DrillRunner,
+    pub(crate) market_compiler: MarketCompiler,
     pub(crate) recorder: Arc<RecorderHandle>,
     /// Detects steps of the system clock, which determines when scheduled overrides start and when restored
     /// overrides expire.
@@ -125,6 +127,7 @@ impl PublishingTask {
                 () = wait_for_shutdown(&mut self.context.shutdown) => break,
             }
 
+            self.market_compiler.update(&mut self.publisher, &self.context, Instant::now());
             self.publisher.set_drilled_nodes(&self.drill_runner.drilled_nodes(), Instant::now());
             let (snapshot, changes) = self.publisher.publish(Instant::now());
             let has_changes = snapshot.is_some() || !changes.verdicts.is_empty();
@@ -245,6 +248,7 @@ impl PublishingTask {
         let now = Instant::now();
         match request {
             PublisherRequest::Event(event) => self.publisher.handle_event(event, now),
+            PublisherRequest::MarketsCompiled(result) => self.market_compiler.finish(result, now),
             PublisherRequest::Reload(reload) => self.reloader.enqueue(reload),
             PublisherRequest::LoadFinished(load_result, removal_check, stale_serials, reload) => {
                 deferred.targets_changed = self.reloader.handle_load_result(

@@ -14,6 +14,7 @@ use crate::removal_guard::{OperatorConfirmation, RemovalCheck};
 use steerdns_config::diagnostic::Diagnostic;
 use steerdns_config::server::ServerConfig;
 use steerdns_core::authority::plan::input::GitCommit;
+use steerdns_core::authority::plan::market_drains::MarketMaps;
 use steerdns_core::authority::publisher::PublisherEvent;
 use steerdns_core::authority::publisher::live_state::LiveState;
 use steerdns_core::dns::dynamic::rrset_write::RrsetWrite;
@@ -33,6 +34,8 @@ pub(crate) type ReloadReplySender = ReplySender<ReloadReport, ReloadError>;
 pub(crate) enum PublisherRequest {
     /// Pass an event to the publisher, without a reply.
     Event(PublisherEvent),
+    /// A background thread has compiled the drains for some clients.
+    MarketsCompiled(Result<Box<MarketMaps>, String>),
     /// Reload the configuration. The reply is sent once it is active or rejected.
     Reload(ReloadJob),
     /// A reload has finished loading the configuration and checking it for removals. The diagnostics

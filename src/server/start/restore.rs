@@ -13,6 +13,7 @@ use crate::identity;
 use crate::journal::store::JournalStore;
 use crate::listeners::cookie_secret::LocalCookieSecret;
 use crate::overrides::lost::report_lost_overrides;
+use crate::overrides::market_compiler::restore_market_drains;
 use crate::process::threads::{spawn_background, spawn_named};
 use crate::process::{clock_check, kubernetes};
 use crate::removal_guard::{OperatorConfirmation, RemovalCheck, RemovalGuard};
@@ -36,6 +37,7 @@ use steerdns_io::clock::unix_now;
 use steerdns_io::load::LoadedConfig;
 use steerdns_io::load::emptied_files::FileEmptiness;
 use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::location_source::LocationSource;
 use steerdns_io::load::map_cache::MapCacheUpdate;
 use steerdns_io::state::{self, CorruptStateFile, OVERRIDES_FILE};
 
@@ -68,6 +70,7 @@ pub(super) fn restore_state(
     stats: &Arc<ServerStats>,
 ) -> Result<RestoredState, StartError> {
     let InitialConfig { mut loaded, file_versions, rejection_errors, pending_removals } = initial;
+    stats.state.set_location_source(LocationSource::new(&loaded));
     let sources = ActiveGeoSources::new(std::mem::take(&mut loaded.geo_data));
     let state_lock = lock_state_dir(&loaded.server.state)?;
     let (state_writer, last_good_writer) = open_state_dir(&loaded.server.state, stats);
@@ -256,6 +259,7 @@ fn restore_publisher(
     }
     publisher.restore_overrides(overrides, previous_plan, now);
     stats.state.write_errors.record_success(OVERRIDES_FILE, now);
+    restore_market_drains(&mut publisher, stats, now);
 
     match state::read_failbacks(&config.state, SystemTime::now()) {
         Ok(stored) => publisher.restore_failbacks(stored, now),

@@ -30,6 +30,7 @@ use crate::journal::committer::UpdateCommitter;
 use crate::lifecycle::Server;
 use crate::listeners::query_service::QueryService;
 use crate::listeners::slow_path;
+use crate::overrides::market_compiler::MarketCompiler;
 use crate::process::privileges::log_security_warnings;
 use crate::process::threads::{build_runtime, spawn_background, spawn_dedicated_task};
 use crate::process::{clock_check, kubernetes};
@@ -194,6 +195,7 @@ pub(super) fn spawn_tasks(
         requests: request_rx,
         reloader,
         drill_runner,
+        market_compiler: MarketCompiler::default(),
         recorder: Arc::clone(&recorder),
         wall_clock,
         export_trigger,

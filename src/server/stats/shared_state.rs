@@ -28,11 +28,14 @@ use steerdns_core::observability::alert::condition::signing::SigningFault;
 use steerdns_core::observability::status::{DrainTracker, SteeringDrainTiming};
 use steerdns_core::steering::rerank::RankAdjustments;
 use steerdns_io::load::geo_data::ActiveGeoSources;
+use steerdns_io::load::location_source::LocationSource;
 use steerdns_net::tls_cert::CertResolver;
 
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(super) encrypted: OnceLock<EncryptedStats>,
+    /// Set before any request can arrive.
+    location_source: Mutex<Option<LocationSource>>,
     pub(crate) admin_certificate: OnceLock<Arc<CertResolver>>,
     /// Closed listeners, missing addresses, and settings that wait for a restart.
     pub(crate) listeners: ListenerStats,
@@ -89,6 +92,7 @@ impl SharedState {
         SharedState {
             encrypted: OnceLock::new(),
             admin_certificate: OnceLock::new(),
+            location_source: Mutex::default(),
             listeners: ListenerStats::default(),
             has_operator_reloaded: AtomicBool::new(false),
             geo_sources: Mutex::default(),
@@ -150,6 +154,14 @@ impl SharedState {
     pub(crate) fn set_geo_sources(&self, sources: ActiveGeoSources, databases: Vec<DatabaseBuildDate>) {
         *lock_ignore_poison(&self.geo_sources) = sources.into();
         *lock_ignore_poison(&self.database_ages) = databases;
+    }
+
+    pub(crate) fn set_location_source(&self, source: LocationSource) {
+        *lock_ignore_poison(&self.location_source) = Some(source);
+    }
+
+    pub(crate) fn location_source(&self) -> Result<LocationSource, String> {
+        lock_ignore_poison(&self.location_source).clone().ok_or_else(|| "the server is still starting".into())
     }
 
     /// Returns `faults` with the time at which each file first became unusable.

@@ -469,9 +469,17 @@ fn override_status(live_override: &RuntimeOverride, plan: &Plan, now: Instant) -
         nodes: all_nodes,
         // A cluster-wide override does not count.
         in_files: nodes(|node| node.static_override.is_some()),
+        market: market_status(&live_override.target, plan),
         is_persisted: true,
         progress: None,
     }
+}
+
+fn market_status(target: &NodeSelector, plan: &Plan) -> Option<status::MarketStatus> {
+    let NodeSelector::Market { clients, .. } = target else { return None };
+    let clusters =
+        target.market_clusters(&plan.inventory).map(|id| plan.inventory.cluster(id).key.to_string());
+    Some(status::MarketStatus { clients: clients.to_string(), clusters: clusters.collect() })
 }
 
 /// Returns the whole seconds from `now` to `until`, or 0 if `until` has passed.

@@ -52,11 +52,12 @@ enum Feature {
     ViewerUnits,
     CheckOnClusters,
     NamedPolicy,
+    IngestAvoids,
 }
 use Feature::*;
 
 /// Each feature, with the beginnings of the facts that it is meant to change.
-const FEATURES: [(Feature, &[&str]); 17] = [
+const FEATURES: [(Feature, &[&str]); 18] = [
     (Load, &["load"]),
     (SlowLoadCheck, &[]),
     // Even an idle CDN gets a failed site's clients before another continent does.
@@ -75,6 +76,7 @@ const FEATURES: [(Feature, &[&str]); 17] = [
     (ViewerUnits, &[]),
     (CheckOnClusters, &[]),
     (NamedPolicy, &[]),
+    (IngestAvoids, &[]),
 ];
 
 #[derive(Clone, Debug)]
@@ -176,6 +178,9 @@ impl Platform {
         }
         text +=
             self.text_if(IngestRole, "[service.ingest]\nrole = 'ingest'\ncheck = 'push'\ndemand = 0.01\n");
+        if self.has(IngestRole) {
+            text += self.text_if(IngestAvoids, "rule = [{ from.continent = ['AS'], avoid = ['sin'] }]\n");
+        }
         text + self.text_if(Staging, "[service.staging]\nrole = 'staging'\ncheck = 'web'\ncritical = false\n")
     }
 

@@ -176,6 +176,7 @@ fn drained_cluster_cannot_be_stopped_while_it_is_the_only_one_for_a_name() {
             snapshot: &sim.snapshot,
             steering: None,
             pending_servers: &|_| Vec::new(),
+            lost_servers: &[],
             loads: &[],
             pending_evictions: &Default::default(),
             now: sim.now,

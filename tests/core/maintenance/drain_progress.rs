@@ -108,6 +108,7 @@ impl DrainFixture {
             snapshot: &self.sim.snapshot,
             steering: self.steering,
             pending_servers: &pending_servers,
+            lost_servers: &["dead".into()],
             loads: &[],
             pending_evictions: &self.pending_evictions,
             now: self.sim.now,
@@ -283,6 +284,27 @@ fn wait_starts_when_the_last_nameserver_has_the_override() {
     fixture.pending_servers.clear();
     fixture.advance(0);
     fixture.assert_safe_without_browsers_after(21);
+}
+
+#[test]
+fn dead_nameserver_is_waited_for_unless_a_count_would_show_its_clients() {
+    let mut uncounted = DrainFixture::new(&play("edge", 20));
+    uncounted.pending_servers.push("dead".into());
+    uncounted.set_override("drain", "sin");
+    assert!(!uncounted.advance(600).safe_except_for_browsers);
+
+    let mut fixture = DrainFixture::new(&play("count", 20));
+    fixture.pending_servers = vec!["dead".into(), "slow".into()];
+    fixture.report_clients("sin", Some(0));
+    fixture.set_override("drain", "sin");
+    assert_eq!(fixture.advance(600).pending_servers, ["slow".into()]);
+
+    fixture.pending_servers.pop();
+    fixture.report_clients("sin", Some(1));
+    fixture.advance(0);
+    assert!(!fixture.advance(600).safe_except_for_browsers);
+    fixture.report_clients("sin", Some(0));
+    assert!(fixture.advance(1).safe_to_stop);
 }
 
 #[test]

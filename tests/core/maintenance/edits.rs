@@ -156,6 +156,7 @@ fn wait_for_drain(server: &SimServer) -> Option<DrainProgress> {
             snapshot,
             steering: None,
             pending_servers: &|_| Vec::new(),
+            lost_servers: &[],
             loads: &[],
             pending_evictions: &Default::default(),
             now,

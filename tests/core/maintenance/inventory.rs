@@ -589,6 +589,7 @@ fn dual_stack_machine_is_safe_to_stop_only_after_both_addresses_are_drained() {
                 snapshot,
                 steering: None,
                 pending_servers: &|_| Vec::new(),
+                lost_servers: &[],
                 loads: &[],
                 pending_evictions: &Default::default(),
                 now,

@@ -164,6 +164,7 @@ impl Scenario {
                 snapshot: &sim.snapshot,
                 steering: None,
                 pending_servers: &|_| Vec::new(),
+                lost_servers: &[],
                 loads: &loads,
                 pending_evictions: &BTreeSet::new(),
                 now: sim.now,

@@ -7,6 +7,7 @@ mod failover;
 mod full_nodes;
 mod live_event;
 mod load_reports;
+mod markets;
 mod path_trouble;
 mod platform;
 mod recovery;

@@ -13,6 +13,7 @@
 //! report            the impact report, with configured names; ordering by severity
 //! estimate          a fast estimate for a running server: which clusters take over clients
 //! last_resort       which nodes stay in rotation because some clients have no other
+//! market_moves      where a drain for some clients sends them
 //! displaced         which clients of a running server are not at their preferred cluster, and why
 //! address_shares    each cluster's share of address space on a running server, across all services
 //! text              formats an impact report as text and Markdown
@@ -44,6 +45,7 @@ pub mod estimate;
 mod flow;
 pub mod last_resort;
 pub mod map_overlay;
+pub mod market_moves;
 mod percentiles;
 pub mod removals;
 pub mod report;

@@ -141,6 +141,9 @@ impl Plan {
         }
 
         let mut json = json!({ "from": client_match_to_json(&rule.clients), order_key: ranked });
+        if !rule.avoid.is_empty() {
+            json["avoid"] = json!(self.cluster_keys(&rule.avoid));
+        }
         if let Some(id) = rule.share {
             json["share"] = share_to_json(policy, id);
         }

@@ -12,7 +12,9 @@ pub(crate) mod groups;
 pub mod input;
 mod json;
 mod loads;
+pub mod market_drains;
 mod memberships;
+mod recompile;
 pub mod router;
 pub(crate) mod runtime_nodes;
 mod service_lookup;
@@ -46,6 +48,7 @@ use crate::dns::zone::tree::{BindingId, RouteId, RrsetTooLargeError, SteeredKind
 use crate::dns::zone::version::{ZoneVersion, read_soa_serial};
 use crate::health::check::HealthCheck;
 use crate::health::isolation_detector::IsolationConfig;
+use crate::health::overrides::NodeSelector;
 use crate::health::target::{NamedHost, ProbeTarget, build_targets};
 use crate::steering::address_sets::SlotAddressSets;
 use crate::steering::address_weights::LocatedRangesCache;
@@ -60,6 +63,7 @@ use crate::topology::cluster::{
     AnswerCounterId, CheckId, Cluster, ClusterId, FAMILY_ADDRESSES_MAX, FailbackMode, Inventory, IpFamily,
     OverrideMasks,
 };
+use crate::topology::geo::location::Prefix;
 use crate::topology::geo::location_table::LocationTable;
 
 /// The compiled configuration. Immutable; each load builds a new one. The default has no zones and refuses
@@ -90,6 +94,8 @@ pub struct Plan {
     pub policies: Vec<Policy>,
     /// The trouble in the RTT tables that services use, by [`TroubledPath::sort_key`].
     pub troubled_paths: Vec<TroubledPath>,
+    /// The [drains for some clients](market_drains) that `policies` and `maps` include.
+    pub market_drains: Vec<NodeSelector>,
     pub inventory: Inventory,
     /// The checks, indexed by [`CheckId`].
     pub checks: Vec<Arc<HealthCheck>>,
@@ -287,6 +293,8 @@ pub struct RoutingMap {
     pub policy_map: PolicyMap,
     /// Special-purpose networks that the operator geolocated.
     pub located_networks: LocatedNetworks,
+    /// The part of `located_networks` that geofeeds list.
+    pub(super) geofeed_prefixes: Arc<[Prefix]>,
 }
 
 /// A cluster's addresses in one family, assigned to slots.
@@ -605,6 +613,7 @@ impl UnmappedPlan {
         configure_external_targets(&mut targets, &inventory, &services, &policies, &settings.resolvers);
 
         let plan = Plan {
+            market_drains: Vec::new(),
             zones: Arc::new(CompiledZones::new(records, settings.extras)?),
             wildcard_name_count,
             zone_versions: vec![None; served.len()],

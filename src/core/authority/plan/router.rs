@@ -74,7 +74,7 @@ pub fn build_maps(
     mut get_or_compile: impl FnMut(u128, PolicyMapInput<'_>) -> Option<PendingMap>,
 ) -> Option<Vec<Arc<RoutingMap>>> {
     let everywhere = PrefixMap::new_zeroed();
-    let geofeed_prefixes: Vec<Prefix> =
+    let geofeed_prefixes: Arc<[Prefix]> =
         input.geofeed_prefixes.iter().copied().filter(overlaps_unroutable).collect();
 
     let fingerprint = |spec: &MapSpec| {
@@ -109,6 +109,7 @@ pub fn build_maps(
             fingerprint,
             policy_map,
             located_networks,
+            geofeed_prefixes: Arc::clone(&geofeed_prefixes),
         })
     };
     Some(specs.iter().zip(fingerprints).map(build_map).collect())

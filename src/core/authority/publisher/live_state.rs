@@ -243,6 +243,13 @@ impl Publisher {
     }
 }
 
+impl LiveState {
+    pub fn market_drains(&self) -> Vec<NodeSelector> {
+        let targets = self.overrides.iter().filter_map(|entry| NodeSelector::parse(&entry.target).ok());
+        targets.filter(NodeSelector::is_market).collect()
+    }
+}
+
 impl LiveOverride {
     /// The override takes effect at `now`. Returns `None` if its selector or kind is invalid.
     fn to_runtime(&self, now: Instant) -> Option<RuntimeOverride> {

@@ -8,6 +8,7 @@ use super::Publisher;
 use super::pending_reload::PendingReload;
 use crate::authority::dynamic::DynamicZones;
 use crate::authority::plan::Plan;
+use crate::authority::plan::market_drains::MarketMaps;
 use crate::authority::plan::zones::ServedZone;
 use crate::authority::rerank::{has_same_lists, remap_reranking};
 use crate::authority::snapshot::ClusterPools;
@@ -63,6 +64,14 @@ impl Publisher {
         self.prune_memberships();
         self.changes.plan_activated = true;
         self.expire_acme_challenges(now);
+    }
+
+    pub(super) fn apply_market_maps(&mut self, maps: MarketMaps, now: Instant) {
+        if maps.applies_to(&self.plan) {
+            let plan = Arc::new(self.plan.with_market_maps(maps));
+            let health = self.health.rebuild_for_targets(plan.targets.clone(), now);
+            self.install_topology(plan, health, now);
+        }
     }
 
     /// Activates the clusters, nodes and services of `plan`, and marks every cluster dirty.

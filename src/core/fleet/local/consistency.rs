@@ -23,6 +23,7 @@ use crate::health::verdict::Verdict;
 use crate::observability::alert::condition::{
     AlertCondition, AlertKey, AlertKind, AlertLabel, sanitize_line,
 };
+use crate::steering::rules::RuleKind;
 
 /// The maximum number of zones whose serials are published.
 const MAX_PUBLISHED_SERIALS: usize = 50;
@@ -84,7 +85,11 @@ const ASPECTS: [(&str, &str, &[ComparedValue]); 3] = [
 
 /// Digests the networks in routing rules. This is slow with large prefix files.
 pub fn rule_networks_digest(plan: &Plan) -> u64 {
-    let rules = plan.policies.iter().flat_map(|policy| &policy.rules);
+    let rules = plan
+        .policies
+        .iter()
+        .flat_map(|policy| &policy.rules)
+        .filter(|rule| !matches!(rule.kind, RuleKind::Drain(_)));
     let networks: Vec<String> =
         rules.flat_map(|rule| rule.clients.listed_prefixes()).map(ToString::to_string).collect();
     if networks.is_empty() { 0 } else { stable_digest([networks.join(" ").as_bytes()]) }

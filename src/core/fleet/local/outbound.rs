@@ -189,6 +189,15 @@ impl LocalMember {
         pending.map(|(name, _)| Arc::clone(name)).chain(self.never_seen_peers()).collect()
     }
 
+    /// Returns the unreachable peers, or none unless this server and the others are a majority.
+    pub fn lost_peers(&self, now: Instant) -> Vec<Arc<str>> {
+        let (reachable, lost): (Vec<_>, Vec<_>) =
+            self.peers.iter().partition(|(name, peer)| self.is_reachable(name, peer, now));
+        let lost: Vec<Arc<str>> =
+            lost.into_iter().map(|(name, _)| Arc::clone(name)).chain(self.never_seen_peers()).collect();
+        if lost.len() <= reachable.len() { lost } else { Vec::new() }
+    }
+
     /// Returns whether a later command has replaced or cleared `runtime`.
     pub fn is_superseded(&self, runtime: &RuntimeOverride, time: CurrentTime) -> bool {
         let stored = self.commands.command_for(&override_command(runtime, time).subject());

@@ -24,7 +24,7 @@ use crate::steering::distance::DistanceModel;
 use crate::steering::rank::{ClientRanking, RankedCluster};
 use crate::steering::ranker::{CostBasis, RankReason};
 use crate::steering::rerank::undamped_penalty_ms;
-use crate::steering::rules::{PathTrouble, QualityWeight, RttRow};
+use crate::steering::rules::{PathTrouble, QualityWeight, RttRow, RuleKind};
 use crate::steering::slots::SLOTS;
 use crate::topology::cluster::{ClusterId, OverrideKind};
 use crate::topology::member_set::MemberSet;
@@ -49,6 +49,9 @@ pub struct ExplainedCluster {
     /// What the RTT table reports for the client's own path to the cluster. `why` includes it.
     #[serde(skip)]
     pub path_trouble: Option<PathTrouble>,
+    /// Describes that, or the rule or drain that avoids the cluster.
+    #[serde(skip)]
+    pub path_note: Option<String>,
     /// Why the cluster has this rank; empty if the geolocation sources were not read.
     pub why: String,
     /// The status of the cluster's pool: `up`, `short` (of nodes or weight), `unknown`, `drained`, `dead` or
@@ -255,8 +258,16 @@ pub(super) fn explain_ranked_list(
             row.and_then(|row| row.trouble)
         };
 
+        let path_note = path_trouble.map(|trouble| match ranked.and_then(|ranked| ranked.avoiding_rule) {
+            Some(index) => match &policy.rules[index].kind {
+                RuleKind::Drain(clients) => format!("drained for {clients}"),
+                RuleKind::Order | RuleKind::Avoid => format!("avoided by rule {}", index + 1),
+            },
+            None => describe_path_trouble(trouble),
+        });
+
         let mut why = Vec::from_iter(ranked.map(|ranked| describe_rank(ranked, policy.distance)));
-        why.extend(path_trouble.map(describe_path_trouble));
+        why.extend(path_note.clone());
         if uses_table && row.is_none_or(RttRow::is_estimate) {
             why.push("estimated RTT".into());
         }
@@ -314,6 +325,7 @@ pub(super) fn explain_ranked_list(
             penalty_ms: snapshot.rank_adjustments.penalty_for(vantage, route.group, *id),
             path: path_for(*id),
             path_trouble,
+            path_note,
             why: why.join(", "),
             held_back_s: pool.failback_pending.map(|since| now.saturating_duration_since(since).as_secs()),
             client_limit: pool.pool.client_limit(),
@@ -338,7 +350,7 @@ pub(super) fn explain_ranked_list(
     explained
 }
 
-pub(super) fn describe_path_trouble(trouble: PathTrouble) -> String {
+fn describe_path_trouble(trouble: PathTrouble) -> String {
     match trouble {
         PathTrouble::Blocked => "unreachable for this client".into(),
         PathTrouble::Slow { added_ms } => format!("{added_ms} ms slower than usual for this client"),

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use super::ranking::describe_path_trouble;
 use super::{AnswerExplanation, ExplainedCluster, ExplainedNode, format_omitted_count};
 use crate::observability::full_nodes::FULL_NODE_NOTICE;
 use crate::topology::cluster::OverrideKind;
@@ -42,9 +41,9 @@ impl AnswerExplanation {
         }
 
         lines.extend(self.format_skipped(MAX_CLUSTERS).iter().map(|phrase| format!("skipped {phrase}")));
-        let troubled = self.list.iter().filter_map(|entry| Some((&entry.cluster, entry.path_trouble?)));
-        for (cluster, trouble) in troubled.take(MAX_CLUSTERS) {
-            lines.push(format!("path {cluster} is {}", describe_path_trouble(trouble)));
+        let troubled = self.list.iter().filter_map(|entry| Some((&entry.cluster, entry.path_note.as_ref()?)));
+        for (cluster, note) in troubled.take(MAX_CLUSTERS) {
+            lines.push(format!("path {cluster} is {note}"));
         }
         let penalized = self.list.iter().filter(|entry| entry.penalty_ms > 0.0).take(MAX_CLUSTERS);
         lines.extend(penalized.filter_map(|entry| Some(format!("{} {}", entry.cluster, entry.path?))));

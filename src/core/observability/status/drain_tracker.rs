@@ -16,7 +16,7 @@ use crate::authority::impact::shared_addresses::{AffectedNodes, NodesByAddress};
 use crate::authority::snapshot::earlier_answers::CacheTimes;
 use crate::authority::snapshot::{ClusterPools, Snapshot};
 use crate::base::time::format_rfc3339;
-use crate::health::overrides::RuntimeOverride;
+use crate::health::overrides::{NodeSelector, RuntimeOverride};
 use crate::health::quality::ReportedLoad;
 use crate::steering::choose::PoolStatus;
 use crate::topology::cluster::{Cluster, ClusterId, OverrideKind};
@@ -44,6 +44,8 @@ pub struct DrainInputs<'i> {
     pub steering: Option<SteeringDrainTiming>,
     /// Returns the other nameservers of the fleet that have not confirmed an override.
     pub pending_servers: &'i dyn Fn(&RuntimeOverride) -> Vec<Arc<str>>,
+    /// The nameservers that are presumed dead. They are not waited for if readings would show any clients that they send.
+    pub lost_servers: &'i [Arc<str>],
     pub loads: &'i [ReportedLoad],
     /// The addresses of the nodes for which an eviction hook is still to run.
     pub pending_evictions: &'i BTreeSet<IpAddr>,
@@ -139,6 +141,20 @@ impl DrainTracker {
                 has_only_dynamic_nodes: !runtime.addresses.is_empty(),
             });
 
+            if let NodeSelector::Market { clusters, .. } = &runtime.target {
+                let whole = RuntimeOverride { target: (**clusters).clone(), ..(**runtime).clone() };
+                let nodes = DrainedNodes::new(
+                    inputs,
+                    &whole,
+                    by_address.find_nodes(&whole),
+                    &readings,
+                    &last_resorts,
+                );
+                all_progress.push(Some(track_market(inputs, runtime, nodes.cache_times, &mut history)));
+                self.histories.insert(key, history);
+                continue;
+            }
+
             let inventory = &snapshot.plan.inventory;
             let ids: Vec<ClusterId> =
                 inventory.ids().filter(|id| runtime.matches_cluster(inventory.cluster(*id))).collect();
@@ -160,7 +176,10 @@ impl DrainTracker {
                 drained.in_rotation.clear();
             }
 
-            let pending_servers = (inputs.pending_servers)(runtime);
+            let mut pending_servers = (inputs.pending_servers)(runtime);
+            if drained.clients.unmeasured.is_empty() {
+                pending_servers.retain(|name| !inputs.lost_servers.contains(name));
+            }
             let is_served = !drained.in_rotation.is_empty() || !pending_servers.is_empty();
             let has_other_roles = !drained.other_roles.is_empty();
             let has_lost_last_role =
@@ -173,6 +192,28 @@ impl DrainTracker {
         }
         all_progress
     }
+}
+
+/// A drain for some clients waits only for caches, and its nodes are never safe to stop.
+fn track_market(
+    inputs: DrainInputs<'_>,
+    runtime: &RuntimeOverride,
+    cache_times: CacheTimes,
+    history: &mut DrainHistory,
+) -> DrainProgress {
+    let mut pending_servers = (inputs.pending_servers)(runtime);
+    if runtime.start_time() <= inputs.now && !inputs.snapshot.plan.market_drains.contains(&runtime.target) {
+        pending_servers.push("this nameserver".into());
+    }
+
+    let is_served = !pending_servers.is_empty();
+    if std::mem::replace(&mut history.was_served, is_served) || is_served {
+        history.served_until = inputs.now;
+    }
+    history.cache_times = history.cache_times.max(cache_times);
+
+    let progress = build_progress(inputs, runtime, history, DrainedNodes::default(), pending_servers);
+    DrainProgress { safe_to_stop: false, safe_except_for_browsers: false, ..progress }
 }
 
 /// `history` must be up to date.

@@ -16,7 +16,11 @@ pub(super) fn render_overrides(data: &DashboardData, clusters: &[&ClusterStatus]
     let mut entries: Vec<&OverrideStatus> = data.status.overrides.iter().collect();
     if !clusters.is_empty() {
         let is_listed = |key: &str| clusters.iter().any(|cluster| *cluster.cluster == *key);
-        entries.retain(|entry| entry.nodes.iter().any(|node| node.split('/').next().is_some_and(is_listed)));
+        entries.retain(|entry| {
+            let mut targets =
+                entry.nodes.iter().chain(entry.market.iter().flat_map(|market| &market.clusters));
+            targets.any(|target| target.split('/').next().is_some_and(is_listed))
+        });
     }
     let page = ListPage::new(&entries, &data.params, "overrides", OVERRIDES_PER_PAGE);
     let controls = page.items.iter().map(|entry| actions::render_override_actions(data, entry));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::observability::alert::timing::AlertTiming;
 use steerdns_core::observability::eviction::hook::EvictionHook;
+use steerdns_core::topology::geo::location_table::LocationTable;
 
 use crate::support::sim_server::MemoryFiles;
 use crate::support::updates::{K8S_ZONE, keys_toml};
@@ -18,7 +19,9 @@ pub(super) const NODES: [(&str, IpAddr); 3] =
 pub(super) const LASTING_NODE: usize = 1;
 /// The configured node that the eviction hook selects.
 pub(super) const EVICTED_NODE: usize = 2;
-pub(super) const OVERRIDE_TARGETS: [&str; 3] = ["sin/sin-1", "fra", "fra/fra-1"];
+pub(super) const OVERRIDE_TARGETS: [&str; 4] = ["sin/sin-1", "fra", "fra/fra-1", MARKET_DRAIN];
+/// Applies to the second of the [`CLIENTS`].
+pub(super) const MARKET_DRAIN: &str = "sin@prefix:203.0.113.0/24";
 /// The name and the network of each client. A rule limits the first to `fra`, and the second may also use `sin`. The
 /// third uses [`SITE`], or else `fra`.
 pub(super) const CLIENTS: [(&str, &str); 3] = [
@@ -59,12 +62,17 @@ cluster.lon = { place = [51.51, -0.13], node = { lon-1 = ["2001:db8:1::1"] } }
 pub(super) struct ConfigVersion {
     pub(super) plan: Arc<Plan>,
     pub(super) hooks: Vec<Arc<EvictionHook>>,
+    pub(super) locations: LocationTable,
 }
 
 impl ConfigVersion {
     pub(super) fn load(files: &MemoryFiles) -> Arc<ConfigVersion> {
         let loaded = files.load().unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
-        Arc::new(ConfigVersion { plan: Arc::new(loaded.plan), hooks: loaded.eviction_hooks })
+        Arc::new(ConfigVersion {
+            plan: Arc::new(loaded.plan),
+            hooks: loaded.eviction_hooks,
+            locations: loaded.locations.unwrap(),
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::{ClearScope, NodeSelector, OverrideChange, RuntimeOverride};
 use steerdns_core::topology::cluster::OverrideKind;
 
-use super::config::{CONFIGS, LASTING_NODE, NODES, OVERRIDE_TARGETS, SITE};
+use super::config::{CONFIGS, LASTING_NODE, MARKET_DRAIN, NODES, OVERRIDE_TARGETS, SITE};
 use super::process::Disk;
 use super::simulation::{Request, Simulation};
 use super::site::ListFault;
@@ -22,6 +22,7 @@ impl Simulation {
                     [None, None, Some(OverrideKind::Drain), Some(OverrideKind::Down), Some(OverrideKind::Up)];
                 let (target, kind) =
                     (self.rng.choose(&OVERRIDE_TARGETS), kinds[self.rng.next_below(kinds.len())]);
+                let kind = kind.map(|kind| if target == MARKET_DRAIN { OverrideKind::Drain } else { kind });
                 format!("change {} requested: {kind:?} {target}", self.request_override(index, target, kind))
             }
             14..26 => {
