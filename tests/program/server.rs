@@ -48,6 +48,7 @@ mod receivers;
 mod redaction;
 mod rejected_updates;
 mod reload;
+mod remote_commands;
 mod restarts;
 mod reworded_replies;
 mod rtt_tables;

@@ -7,8 +7,8 @@ use steerdns_io::admin::requests::ChallengeRequest;
 
 /// Publish or remove an ACME DNS-01 challenge.
 ///
-/// Changes the TXT record on the running server. This command is intended for ACME client hooks on this
-/// machine; remote clients use DNS UPDATE (RFC 2136) instead.
+/// Changes the TXT record on the running server. This command is intended for the hooks of ACME
+/// clients that cannot use DNS UPDATE (RFC 2136).
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChallengeArgs {
     /// Domain name of the certificate, such as play.live.example.com

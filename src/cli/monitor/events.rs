@@ -10,7 +10,7 @@ use crate::cli::support::control_client::{ControlClient, ControlError};
 use crate::cli::support::output::OutputFormat;
 use crate::cli::support::status_text::json_str;
 use crate::cli::support::table::{format_table, is_color_enabled};
-use crate::cli::{print_stdout, report_failure};
+use crate::cli::{print_stderr_line, print_stdout, report_failure};
 use steerdns_io::admin::dashboard::{MAX_DASHBOARD_EVENTS, is_minor_verdict_change};
 
 /// How long --follow waits before it reconnects after the server stops.
@@ -61,6 +61,8 @@ impl EventsArgs {
     async fn follow_events(&self, mut path: String) -> Result<(), String> {
         let mut is_stdout_open = true;
         let mut has_received = false;
+        // The server and ID of the last event. IDs are timestamps, and a server replays its buffer for one that is ahead of it.
+        let mut last_event: Option<(String, u64)> = None;
         while is_stdout_open {
             let endpoint = match self.server.select_endpoint().await {
                 Ok(endpoint) => endpoint,
@@ -72,9 +74,21 @@ impl EventsArgs {
             };
 
             let current_path = path.clone();
+            let source = endpoint.to_string();
+            let seen_elsewhere = last_event.as_ref().filter(|(other, _)| *other != source).map(|(_, id)| *id);
+            if seen_elsewhere.is_some() {
+                print_stderr_line(format_args!("steerdns: following the events of `{source}`"));
+            }
+
             let stream = endpoint.follow_events(&current_path, |event| {
                 let Ok(event) = serde_json::from_str::<Value>(event) else { return true };
-                path = format!("/events?after={}", event["id"]);
+                let id = event["id"].as_u64().unwrap_or_default();
+                if seen_elsewhere.is_some_and(|seen| id <= seen) {
+                    return true;
+                }
+
+                path = format!("/events?after={id}");
+                last_event = Some((source.clone(), id));
                 has_received = true;
                 if !self.should_show(&event) {
                     return true;

@@ -177,7 +177,7 @@ impl ControlClient {
                 "`{endpoint}` denied access: {message}; commands read the token from STEERDNS_TOKEN or --token-file"
             )),
             CallError::Denied(message) => {
-                ControlError::Denied(format!("`{endpoint}` denied access: {message}"))
+                ControlError::Denied(format!("`{endpoint}` refused the request: {message}"))
             }
             CallError::Rejected(message) => ControlError::Rejected(message),
             CallError::Unconfirmed(message) => ControlError::Unconfirmed(message),

@@ -56,7 +56,9 @@ impl ServerArgs {
 
         let config = match &self.explicit_path {
             Some(explicit_path) => explicit_path.clone(),
-            None if self.remote_urls().is_some() => default_config_path(),
+            None if self.remote_urls().is_some() => Some(default_config_path()).filter(|path| path.exists()).ok_or(
+                "this command needs a copy of the configuration; run it in a checkout of the zones, or pass --config",
+            )?,
             None => discover_config()?,
         };
         Ok(self.config.get_or_init(|| config))

@@ -95,7 +95,7 @@ impl AdminEndpoint {
         };
         let status = response.map_err(timed_out)??.status();
 
-        if status.is_server_error() {
+        if status.is_server_error() || status == StatusCode::NOT_FOUND {
             return Err(CallError::Unreachable(io::Error::other(format!("HTTP status {status}"))));
         }
         Ok(())
@@ -177,7 +177,7 @@ async fn require_success(response: Response<Incoming>) -> Result<Response<Incomi
     if status.is_redirection() {
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok()).unwrap_or("?");
         return Err(CallError::Denied(format!(
-            "the server redirects to `{location}`, but commands do not follow redirects; use the final URL"
+            "it redirects to `{location}`, but commands do not follow redirects; use the final URL"
         )));
     }
 

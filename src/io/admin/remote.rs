@@ -162,6 +162,9 @@ fn explain_tls_error(error: io::Error) -> io::Error {
             "the server's certificate is from an unknown issuer; pass the issuer's certificate to --ca-file"
                 .into()
         }
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        )) => "the server's certificate is not valid for this hostname; use a name that it lists".into(),
         Some(rustls::Error::InvalidCertificate(reason)) => {
             format!("the server's certificate is not trusted ({reason}); check the hostname and --ca-file")
         }

@@ -17,6 +17,7 @@ fn checklist_leads_to_a_fleet_that_fails_over_and_pages_once_per_outage() {
         "/usr/sbin/nginx",
         "/usr/bin/dig",
         "/usr/bin/git",
+        "/usr/bin/openssl",
         "/usr/bin/prometheus-node-exporter",
         "/usr/bin/ssh-keygen",
         "/bin/ip",
