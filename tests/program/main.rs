@@ -15,6 +15,7 @@ mod dashboard_graphs;
 mod demo;
 mod diff;
 mod encrypted;
+mod event_planning;
 mod expectations;
 mod fleet;
 mod fleet_procedures;

@@ -11,12 +11,14 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::answer_weights::AnswerWeights;
+use super::audience_args::AudienceArgs;
+use super::event_forecast::EventForecast;
 use super::git_revision::GitRevision;
-use super::impact_args::{ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
+use super::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use super::live_notes::LiveNotes;
 use super::live_server::LiveServer;
 use super::redundancy::{OldKeys, find_worse_failures};
-use super::simulation::{SimulationBaseline, skip_expectations};
+use super::simulation::{DEFAULT_PEAK_UTILIZATION, SimulationBaseline, skip_expectations};
 use super::stored_nodes::StoredNodes;
 use crate::cli::support::control_client::ControlClient;
 use crate::cli::support::output::{ImpactFormat, format_full_diagnostics};
@@ -78,8 +80,11 @@ pub(crate) struct DiffArgs {
     #[arg(long)]
     live: bool,
     /// Assumed utilization of each cluster that has clients in the old version, as a percentage of its `capacity`
-    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
-    peak: f64,
+    /// [default: 70%]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
+    peak: Option<f64>,
+    #[command(flatten)]
+    event: AudienceArgs,
     /// Fail if more than this percentage of a service's clients move to another cluster; clients are counted
     /// both by IP address and by cluster size, or by queries with --live
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
@@ -164,6 +169,10 @@ impl DiffArgs {
         if !is_steered_alike {
             change.broken.extend(self.find_lost_redundancy(&old, &new, overlays));
         }
+        let forecasts = self.forecast_event(&old, &new, overlays)?;
+        if let [Some(before), Some(after)] = &forecasts {
+            change.broken.extend(after.describe_regression(before));
+        }
         let notes = live.map(|live| apply_live_state(&mut change, live, [&old, &new], &weights, overlays));
 
         change.compare_effective_settings(&old.effective_settings, &new.effective_settings);
@@ -187,12 +196,21 @@ impl DiffArgs {
             ImpactFormat::Json => {
                 let mut json = json!(change);
                 json["summary"] = change.summary().into();
+                if let [before, Some(after)] = &forecasts {
+                    json["audience"] = json!({ "old": before, "new": after });
+                }
                 if let Some(notes) = &notes {
                     json["live"] = json!(notes);
                 }
                 write_stdout(serde_json::to_string_pretty(&json).unwrap_or_default() + "\n")
             }
         }
+        for (forecast, prefix) in forecasts.iter().zip(["Old version. ", "New version. "]) {
+            if let Some(forecast) = forecast.as_ref().filter(|_| self.format != ImpactFormat::Json) {
+                write_stdout(forecast.format_report(prefix, self.format));
+            }
+        }
+
         let git_note = (!change.settings.is_empty()).then(|| SERVER_SETTINGS_NOTE.to_owned());
         for note in [base_note, git_note, describe_dropped_load(&old.plan, &new.plan)].into_iter().flatten() {
             print_note(&note, self.format);
@@ -261,16 +279,37 @@ impl DiffArgs {
         new: &ConfigVersion,
         overlays: &mut MapOverlays<'_>,
     ) -> Vec<String> {
-        let before = ImpactBaseline::new(
-            &old.simulation.snapshot,
-            &old.locations,
-            &DemandModel::ClusterSize,
-            self.peak,
-        );
+        let before = old.assume_load(self.peak.unwrap_or(DEFAULT_PEAK_UTILIZATION));
         let after = before.build_comparable(&new.simulation.snapshot, overlays);
         let old_simulator = old.simulation.failure_simulator(&before);
         let new_simulator = new.simulation.failure_simulator(&after);
         find_worse_failures((&old.plan.inventory, &old_simulator), (&new.plan.inventory, &new_simulator))
+    }
+
+    /// Returns the forecasts for the old and the new version, if there is an audience. The old one may lack the service or
+    /// its capacities, and then has none.
+    fn forecast_event(
+        &self,
+        old: &ConfigVersion,
+        new: &ConfigVersion,
+        overlays: &mut MapOverlays<'_>,
+    ) -> Result<[Option<EventForecast>; 2], String> {
+        if self.event.audience.is_none() {
+            return Ok([None, None]);
+        }
+
+        let (before, after) = match self.peak {
+            Some(peak) => {
+                let before = old.assume_load(peak);
+                let after = before.build_comparable(&new.simulation.snapshot, overlays);
+                (before, after)
+            }
+            None => (
+                ImpactBaseline::new_idle(&old.simulation.snapshot),
+                ImpactBaseline::new_idle(&new.simulation.snapshot),
+            ),
+        };
+        Ok([old.forecast_event(&self.event, before).ok(), Some(new.forecast_event(&self.event, after)?)])
     }
 
     fn threshold_violations(&self, change: &ChangeReport) -> Vec<String> {
@@ -302,6 +341,19 @@ impl DiffArgs {
 }
 
 impl ConfigVersion {
+    fn assume_load(&self, peak: f64) -> ImpactBaseline<'_> {
+        ImpactBaseline::new(&self.simulation.snapshot, &self.locations, &DemandModel::ClusterSize, peak)
+    }
+
+    fn forecast_event<'v>(
+        &'v self,
+        event: &AudienceArgs,
+        mut stage: ImpactBaseline<'v>,
+    ) -> Result<EventForecast, String> {
+        event.add_to(&mut stage, &self.simulation.snapshot.plan, &self.locations)?;
+        Ok(EventForecast::new(&self.simulation, stage, &[], FailureDomain::Cluster))
+    }
+
     fn add_stored_nodes(&mut self, stored: &StoredNodes) {
         if !stored.is_empty() {
             self.plan = stored.apply_to(&self.plan);

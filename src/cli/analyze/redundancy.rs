@@ -179,7 +179,7 @@ fn describe_failure_overloads(
 
     let mut messages = Vec::new();
     for killed in new_simulator.most_severe(failures) {
-        let impact = new_simulator.screen_failure(&killed);
+        let impact = new_simulator.screen_failure(std::slice::from_ref(&killed));
         if !impact.has_overload() {
             continue;
         }

@@ -160,8 +160,8 @@ impl FailureSimulator<'_> {
     }
 
     /// Like [`Self::compute_impact`], but faster. The loads are final only if an overload remains.
-    pub(crate) fn screen_failure(&self, target: &NodeSelector) -> ImpactReport {
-        self.compute_impact_with(std::slice::from_ref(target), SimulatedBalancer::relieve_snapshot)
+    pub(crate) fn screen_failure(&self, kill: &[NodeSelector]) -> ImpactReport {
+        self.compute_impact_with(kill, SimulatedBalancer::relieve_snapshot)
     }
 
     fn compute_impact_with(

@@ -19,6 +19,8 @@ use self::real::LiveDrillArgs;
 use self::scheduled::{DrillRunOutcome, ScheduledDrillArgs};
 use super::{print_stderr_line, report_failure, report_usage_error, write_stdout};
 use crate::cli::analyze::answer_weights::AnswerWeights;
+use crate::cli::analyze::audience_args::AudienceArgs;
+use crate::cli::analyze::event_forecast::EventForecast;
 use crate::cli::analyze::impact_args::{FailureDomain, ROUNDING_TOLERANCE, check_moved_limit, parse_percent};
 use crate::cli::analyze::live_notes::LiveNotes;
 use crate::cli::analyze::live_server::LiveServer;
@@ -45,6 +47,8 @@ use steerdns_io::load::{ConfigLoader, find_clone};
 /// the running server's current health, overrides and nodes. If no server is running, assumes that all other
 /// nodes are up.
 ///
+/// With --audience, predicts whether an event fits, without a failure and with the worst failure of a cluster.
+///
 /// With --real, the running server treats the nodes as failed, and the drill measures how quickly they are
 /// removed from rotation.
 #[derive(Debug, clap::Args)]
@@ -64,15 +68,17 @@ pub(super) struct DrillArgs {
     format: ImpactFormat,
     /// Require a running server, and weight clients by how often it has recently returned each cluster; the
     /// weights apply to rerouted traffic, cluster load and --fail-if-moved
-    #[arg(long)]
+    #[arg(long, conflicts_with = "audience")]
     live: bool,
     /// Use only the configuration, not the running server; assumes that all other nodes are up
     #[arg(long, conflicts_with = "live")]
     offline: bool,
     /// Assumed utilization of each cluster that has clients, as a percentage of its `capacity`; with --live, of
-    /// the busiest cluster
-    #[arg(long, value_name = "PERCENT", default_value = "70%", value_parser = parse_percent)]
-    peak: f64,
+    /// the busiest cluster [default: 70%]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
+    peak: Option<f64>,
+    #[command(flatten)]
+    event: AudienceArgs,
     /// Fail if clients of any critical service get no healthy node
     #[arg(long)]
     fail_if_unanswered: bool,
@@ -187,7 +193,19 @@ impl DrillArgs {
             }
             None => (SimulationBaseline::new(&plan, &down), DemandModel::ClusterSize, None),
         };
-        let stage = ImpactBaseline::new(&simulation.snapshot, &locations, &demand, self.peak);
+        let peak = self.peak.unwrap_or(DEFAULT_PEAK_UTILIZATION);
+        let mut stage = match (&self.event.audience, self.peak) {
+            (Some(_), None) => ImpactBaseline::new_idle(&simulation.snapshot),
+            _ => ImpactBaseline::new(&simulation.snapshot, &locations, &demand, peak),
+        };
+        if self.event.audience.is_some() {
+            self.event
+                .add_to(&mut stage, &simulation.snapshot.plan, &locations)
+                .map_err(DrillError::Usage)?;
+            let forecast =
+                EventForecast::new(&simulation, stage, &kill, self.worst.unwrap_or(FailureDomain::Cluster));
+            return self.report_event(&forecast, notes.as_ref(), &plan.inventory);
+        }
 
         let simulator = simulation.failure_simulator(&stage);
         let mut impacts = Vec::new();
@@ -223,15 +241,46 @@ impl DrillArgs {
         if self.fail_if_unanswered && live.is_some() {
             reasons.extend(describe_current_outage(&simulation, &down, &locations));
         }
-        for reason in &reasons {
-            print_stderr_line(format_args!("steerdns: {reason}"));
-        }
-        let faults = reasons.into_iter().collect();
         Ok(DrillRunOutcome {
-            faults,
+            faults: print_faults(reasons),
             is_canceled: false,
             section: Some(impacts_section(&impacts, notes.as_ref())),
             json: impacts_to_json(&impacts, notes.as_ref()),
+        })
+    }
+
+    fn report_event(
+        &self,
+        forecast: &EventForecast,
+        notes: Option<&LiveNotes>,
+        inventory: &Inventory,
+    ) -> Result<DrillRunOutcome, DrillError> {
+        if let (Some(kind), None) = (self.worst, &forecast.with_failure) {
+            return Err(DrillError::Failed(no_failure_reason(kind, inventory)));
+        }
+
+        let mut json = json!(forecast);
+        if let Some(notes) = notes {
+            notes.print_header(self.format);
+            json["live"] = json!(notes);
+        }
+        write_stdout(match (self.format, notes) {
+            (ImpactFormat::Json, _) => serde_json::to_string_pretty(&json).unwrap_or_default() + "\n",
+            (format, Some(_)) => forecast.format_report("", format),
+            (format, None) => format!("{OFFLINE_NOTE}\n{}", forecast.format_report("", format)),
+        });
+
+        // What fails without a failure would be repeated for each one.
+        let violations = |impact| self.threshold_violations(impact);
+        let mut reasons = BTreeSet::from_iter(violations(&forecast.without_failure.impact));
+        if reasons.is_empty() {
+            reasons.extend(forecast.all_impacts().flat_map(violations));
+        }
+        Ok(DrillRunOutcome {
+            faults: print_faults(reasons),
+            is_canceled: false,
+            section: Some(forecast.to_summary()),
+            json,
         })
     }
 
@@ -264,7 +313,8 @@ impl DrillArgs {
     }
 
     fn threshold_violations(&self, impact: &ImpactReport) -> Vec<String> {
-        let killed = impact.killed.join(", ");
+        let killed =
+            if impact.killed.is_empty() { "without a failure".into() } else { impact.killed.join(", ") };
         let mut violations = Vec::new();
         if self.fail_if_unanswered && impact.unanswered > 0.0 {
             violations.push(format!(
@@ -272,9 +322,10 @@ impl DrillArgs {
                 impact.unanswered * 100.0
             ));
         }
-        let (moved, subject) = match &impact.queries {
-            Some(queries) => (queries.moved, "all queries"),
-            None => (impact.moved, "all clients, counted by address,"),
+        let (moved, subject) = match (&impact.audience, &impact.queries) {
+            (Some(audience), _) => (audience.moved, "the audience"),
+            (None, Some(queries)) => (queries.moved, "all queries"),
+            (None, None) => (impact.moved, "all clients, counted by address,"),
         };
         let violation = check_moved_limit(self.fail_if_moved, moved, subject);
         violations.extend(violation.map(|message| format!("{killed}: {message}")));
@@ -293,6 +344,13 @@ impl DrillArgs {
         }
         violations
     }
+}
+
+fn print_faults(reasons: BTreeSet<String>) -> Vec<String> {
+    for reason in &reasons {
+        print_stderr_line(format_args!("steerdns: {reason}"));
+    }
+    reasons.into_iter().collect()
 }
 
 /// Reports the clients that the server's `current` state has left without a healthy node. No simulated failure counts them,
@@ -337,7 +395,7 @@ fn simulate_extremes(
         candidates.push(most_moved.clone());
     }
     let reports: Vec<ImpactReport> =
-        candidates.iter().map(|target| simulator.screen_failure(target)).collect();
+        candidates.iter().map(|target| simulator.screen_failure(std::slice::from_ref(target))).collect();
 
     // Among equal failures, the first one that `FailureDomain::selectors` lists counts.
     let (worst_target, worst) = candidates.iter().zip(&reports).rev().max_by(|a, b| a.1.cmp_severity(b.1))?;
@@ -386,7 +444,9 @@ fn find_remaining_overload(
     });
 
     let unchecked = failures.iter().filter(|failure| !checked.contains(&failure.target));
-    unchecked.map(|failure| simulator.screen_failure(&failure.target)).find(ImpactReport::has_overload)
+    unchecked
+        .map(|failure| simulator.screen_failure(std::slice::from_ref(&failure.target)))
+        .find(ImpactReport::has_overload)
 }
 
 /// Returns the figure that --fail-if-moved limits.

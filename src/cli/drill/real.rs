@@ -29,6 +29,7 @@ pub(crate) struct LiveDrillArgs {
     /// Run a live drill: the running server treats the nodes selected with --kill as failed, and the drill
     /// measures how quickly they are removed from rotation
     #[arg(long, requires = "kill", conflicts_with_all = ["worst", "down", "live", "offline", "fail_if_unanswered", "fail_if_moved", "fail_if_over_capacity"])]
+    #[arg(conflicts_with = "audience")]
     real: bool,
     /// Duration of the live drill, at most 10m
     #[arg(
@@ -332,7 +333,8 @@ mod tests {
         });
         let status = serde_json::from_value(status).unwrap();
         let faults = |seen: bool, last_answer_secs: Option<f64>| {
-            let mut monitor = DrillMonitor::new(&description, DrillClient::new("127.0.0.1:53".parse().unwrap()));
+            let mut monitor =
+                DrillMonitor::new(&description, DrillClient::new("127.0.0.1:53".parse().unwrap()));
             let stats = &mut monitor.queries[0];
             (stats.queries_sent, stats.seen, stats.last_answer_s) = (9, seen, last_answer_secs);
             monitor.into_report(&description, &status, false).faults

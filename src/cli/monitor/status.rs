@@ -105,8 +105,13 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
         let region = cluster.region.as_deref().unwrap_or_default().to_owned();
         let share = cluster.share.map(|share| share.to_string()).unwrap_or_default();
         let load = cluster.reported_load.map(status_text::format_load);
-        let details =
-            load.into_iter().chain(status_text::cluster_notes(cluster)).collect::<Vec<_>>().join("; ");
+        let traffic = cluster.traffic.map(|traffic| traffic.to_string());
+        let details = load
+            .into_iter()
+            .chain(traffic)
+            .chain(status_text::cluster_notes(cluster))
+            .collect::<Vec<_>>()
+            .join("; ");
         vec![cluster.cluster.to_string(), region, format!("{in_rotation}/{all} in rotation"), share, details]
     });
     let overrides = status.overrides.iter().map(|entry| vec![status_text::format_override(entry)]);
@@ -123,6 +128,9 @@ fn format_status(status: &status::ServerStatus, use_color: bool) -> String {
             out += &format!("\n{title}\n");
             out.extend(format_table(&rows, use_color).iter().map(|line| format!("  {line}\n")));
         }
+    }
+    if status.share_window.is_some() {
+        out += "  (shares of queries are those of this nameserver; others can differ widely)\n";
     }
     out
 }

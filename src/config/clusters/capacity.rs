@@ -39,7 +39,7 @@ pub(super) fn parse_capacity(value: &ConfigValue<'_>) -> Option<RawCapacity> {
 }
 
 /// Returns Mbit/s.
-fn parse_link_speed(text: &str) -> Option<u64> {
+pub fn parse_link_speed(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let number: f64 = number.trim().parse().ok()?;
 

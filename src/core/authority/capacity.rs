@@ -114,7 +114,7 @@ impl CapacityTracker {
 
 /// Returns the capacity of the cluster's nodes that are in rotation, which its utilization is relative to. Returns the configured
 /// capacity, if any, for a cluster without such nodes, and for one whose inventory list is not available.
-pub(super) fn capacity_in_rotation(snapshot: &Snapshot, id: ClusterId) -> Option<f64> {
+pub(crate) fn capacity_in_rotation(snapshot: &Snapshot, id: ClusterId) -> Option<f64> {
     let plan = &*snapshot.plan;
     let cluster = plan.inventory.cluster(id);
     let configured = cluster.total_capacity()? as f64;

@@ -1,7 +1,7 @@
 //! The authoritative core: turns the compiled configuration and health status into DNS responses.
 
 pub mod answer;
-mod capacity;
+pub(crate) mod capacity;
 pub mod content_steering;
 pub mod dynamic;
 pub mod export;

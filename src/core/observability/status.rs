@@ -3,6 +3,7 @@
 //! an older server.
 
 mod cluster;
+mod cluster_traffic;
 mod drain;
 mod drain_clients;
 mod drain_tracker;
@@ -19,6 +20,7 @@ use serde_json::Value;
 pub use self::cluster::{
     ClusterLoadStatus, ClusterStatus, NodeOverrideStatus, NodeStateCounts, NodeStatus, TargetStatus,
 };
+pub use self::cluster_traffic::ClusterTraffic;
 pub use self::drain::{DrainProgress, format_client_count};
 pub use self::drain_tracker::{DrainInputs, DrainTracker, SteeringDrainTiming};
 pub use self::inventory::InventoryStatus;

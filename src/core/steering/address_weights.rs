@@ -173,7 +173,7 @@ pub(crate) fn prefix_key_range(address: IpAddr, prefix_len: u8) -> (u64, u64) {
 
 /// Merges adjacent address ranges that have any location into inclusive ranges. `starts` yields each range's
 /// first address (its leading 64 bits) and whether it has a location, in ascending order.
-fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, u64)> {
+pub(crate) fn merge_located_ranges(starts: impl Iterator<Item = (u64, bool)>) -> Vec<(u64, u64)> {
     let mut ranges = Vec::new();
     let mut open_start = None;
     for (start, is_located) in starts {

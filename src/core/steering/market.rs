@@ -82,7 +82,7 @@ impl Market {
         }
         if !clients.subdivisions.is_empty() && locations.iter().all(|location| location.subdivision.is_none())
         {
-            return Some("`subdivision:` needs a City database in `[geoip]`; use `country:` instead".into());
+            return Some("a subdivision needs a City database in `[geoip]`; use a country instead".into());
         }
 
         let has_country =

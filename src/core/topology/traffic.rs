@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
+use super::cluster::USABLE_LINK_SHARE;
+
 /// The units of a speed, each with its size in Mbit/s, largest first.
 const SPEED_UNITS: [(&str, f64); 3] = [("Tbit/s", 1e6), ("Gbit/s", 1e3), ("Mbit/s", 1.0)];
 
@@ -16,6 +18,16 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    /// Converts a `load`, which equals the capacity when a cluster is full. A link is full below its speed.
+    pub fn from_load(load: f64, is_speed: bool) -> Traffic {
+        Traffic { amount: if is_speed { load * USABLE_LINK_SHARE } else { load }, is_speed }
+    }
+
+    /// The reverse of [`Traffic::from_load`].
+    pub fn to_load(self) -> f64 {
+        if self.is_speed { self.amount / USABLE_LINK_SHARE } else { self.amount }
+    }
+
     /// Returns text such as `31 of 50 Gbit/s`.
     pub fn format_out_of(self, capacity: f64) -> String {
         let capacity = Traffic { amount: capacity, ..self };

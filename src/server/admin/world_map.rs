@@ -21,8 +21,6 @@ use steerdns_io::clock::unix_now;
 /// How long client locations stay in memory after the last request. With a City database they take tens of
 /// MB.
 const LOCATION_CACHE_TTL: Duration = Duration::from_mins(10);
-/// How many minutes of recent queries the map includes.
-const QUERY_WINDOW_MINUTES: u16 = 15;
 
 pub(crate) struct WorldMapBuilder {
     snapshot_cell: Arc<SnapshotCell>,
@@ -77,8 +75,7 @@ impl WorldMapBuilder {
         let route = find_route(&snapshot, request.service.as_deref(), family)?;
         let RouteClients { locations, clients, is_country_level } =
             self.load_route_clients(&snapshot, route).map_err(AdminError::conflict)?;
-        let recent_queries =
-            self.stats.metrics.recent_client_networks(QUERY_WINDOW_MINUTES, unix_now().as_secs());
+        let recent_queries = self.stats.metrics.recent_client_networks(unix_now().as_secs());
         let map = CoverageMap::new(&snapshot, route, &locations, &clients, recent_queries.into_iter());
         Ok(if is_country_level { map.with_country_only_hint() } else { map })
     }

@@ -1,6 +1,6 @@
 //! A background thread that determines which countries the clients of a traffic move are in.
 //!
-//! On the first move under a map, it reads the client locations from the map cache. It keeps only
+//! It weights countries by sampled queries, or else by addresses. It reads the client locations from the map cache, and keeps only
 //! the countries of each ranked list.
 
 use std::collections::BTreeMap;
@@ -42,21 +42,31 @@ impl MoveLocator {
                 let mut distribution = None;
                 cache.retain(|(map, _)| map.strong_count() > 0);
 
-                for (moved, ShiftedClients { map, lists }) in [first].into_iter().chain(moves.try_iter()) {
-                    let is_same_map = |(cached_map, _): &(Weak<RoutingMap>, CountryShares)| {
+                for (moved, ShiftedClients { map, lists, networks }) in
+                    [first].into_iter().chain(moves.try_iter())
+                {
+                    let is_same_map = |(cached_map, _): &&(Weak<RoutingMap>, CountryShares)| {
                         cached_map.as_ptr() == Arc::as_ptr(&map)
                     };
-                    if !cache.iter().any(is_same_map) {
-                        let read = || stats.state.geo_sources().client_locations().ok();
+                    let read = || stats.state.geo_sources().client_locations().ok();
+
+                    let countries = if let Some(networks) = networks {
                         let Some(distribution) = distribution.get_or_insert_with(read) else { continue };
-                        cache.push((Arc::downgrade(&map), compute_country_shares(distribution, &map)));
-                    }
-                    let Some((_, by_list)) = cache.iter().find(|cached| is_same_map(cached)) else {
-                        continue;
+                        top_countries(
+                            networks
+                                .into_iter()
+                                .map(|(network, weight)| (distribution.find_country(network), weight)),
+                        )
+                    } else if let Some((_, by_list)) = cache.iter().find(is_same_map) {
+                        top_countries(weight_by_addresses(by_list, &lists))
+                    } else {
+                        let Some(distribution) = distribution.get_or_insert_with(read) else { continue };
+                        let (_, by_list) = cache
+                            .push_mut((Arc::downgrade(&map), compute_country_shares(distribution, &map)));
+                        top_countries(weight_by_addresses(by_list, &lists))
                     };
 
                     let TrafficShiftState { key, since_ms, at_ms, .. } = moved;
-                    let countries = top_countries(by_list, &lists);
                     history.record(HistoryEvent::Countries(
                         TrafficShiftCountries { key, since_ms, at_ms: Some(at_ms), countries }.into(),
                     ));
@@ -81,15 +91,23 @@ fn compute_country_shares(distribution: &ClientLocations, map: &RoutingMap) -> C
     by_list
 }
 
-/// Returns the main countries, largest first, each with its share of the moved clients. `lists` pairs the
-/// index of each affected ranked list with the fraction of its clients that moved.
-fn top_countries(by_list: &CountryShares, lists: &[(u32, f64)]) -> Vec<(String, f64)> {
+/// `lists` pairs the index of each affected ranked list with the fraction of its clients that moved.
+fn weight_by_addresses(
+    by_list: &CountryShares,
+    lists: &[(u32, f64)],
+) -> impl Iterator<Item = (Option<Country>, f64)> {
+    lists.iter().flat_map(|(list, fraction)| {
+        by_list[*list as usize].iter().map(move |(country, share)| (*country, share * fraction))
+    })
+}
+
+/// Returns the main countries, largest first, each with its share of the total weight.
+fn top_countries(weights: impl Iterator<Item = (Option<Country>, f64)>) -> Vec<(String, f64)> {
     let mut shares: BTreeMap<Option<Country>, f64> = BTreeMap::new();
-    for (list, fraction) in lists {
-        for (country, share) in &by_list[*list as usize] {
-            *shares.entry(*country).or_default() += share * fraction;
-        }
+    for (country, weight) in weights {
+        *shares.entry(country).or_default() += weight;
     }
+
     let total: f64 = shares.values().sum();
     let ranked =
         shares.into_iter().filter_map(|(country, share)| Some((country?.to_string(), share / total)));

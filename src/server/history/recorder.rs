@@ -202,6 +202,7 @@ impl HistoryRecorder {
     fn record_due_moves(&mut self, now: ClockReading) {
         if self.moves.next_scan_at().is_some_and(|due| due <= now.instant) {
             self.count_answers(Instant::now());
+            self.moves.recent_networks = self.stats.metrics.recent_client_networks(now.unix_ms / 1000);
         }
         for TrafficShiftChange { state, clients } in self.moves.poll_changes(now) {
             self.history.record(HistoryEvent::Move(state.clone().into()));

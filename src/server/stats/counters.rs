@@ -28,6 +28,9 @@ use steerdns_core::topology::cluster::{AnswerCounterId, IpFamily};
 use steerdns_io::dnstap;
 use steerdns_net::stream::ConnectionCounters;
 
+/// For how long a sampled query counts as recent.
+const QUERY_WINDOW_MINUTES: u16 = 15;
+
 #[derive(Debug, Default)]
 pub struct ServerMetrics {
     /// The counters of the query threads, which update them without taking this lock.
@@ -115,13 +118,16 @@ impl ServerMetrics {
     }
 
     /// Returns one address for each client network that queried a geographically steered name in the last
-    /// `minutes`, as far as the DNS threads still remember. `unix_secs` is the current time.
-    pub(crate) fn recent_client_networks(&self, minutes: u16, unix_secs: u64) -> Vec<IpAddr> {
+    /// [`QUERY_WINDOW_MINUTES`], as far as the DNS threads still remember. `unix_secs` is the current time.
+    pub(crate) fn recent_client_networks(&self, unix_secs: u64) -> Vec<IpAddr> {
         let all_counters = lock_ignore_poison(&self.query_counters).clone();
         all_counters
             .iter()
             .flat_map(|counters| {
-                counters.recent_clients.networks_within(minutes, unix_secs).map(|seen| seen.network)
+                counters
+                    .recent_clients
+                    .networks_within(QUERY_WINDOW_MINUTES, unix_secs)
+                    .map(|seen| seen.network)
             })
             .collect()
     }

@@ -123,6 +123,7 @@ impl ServerStats {
         let mismatches = self.state.segment_mismatches(snapshot, now);
         let loads = self.state.load_reports();
         let reports = NodeReports::new(snapshot, &loads, now);
+        let traffic = status::ClusterTraffic::measure_all(snapshot, &loads, now);
 
         let clusters =
             snapshot.plan.inventory.clusters.iter().zip(&snapshot.pools).zip(collect_node_states(snapshot));
@@ -154,6 +155,7 @@ impl ServerStats {
                     .and_then(|balance| balance.paths.get(index))
                     .map(|paths| IpFamily::ALL.into_iter().zip(*paths).map(path).collect()),
                 reported_load,
+                traffic: traffic[index],
                 balancing_off: reported_load.is_some()
                     && !has_balancing
                     && !snapshot.plan.is_balancing_turned_off,

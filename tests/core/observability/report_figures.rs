@@ -539,15 +539,18 @@ fn shares_are_of_queries_if_the_server_counted_them() {
 }
 
 #[test]
-fn split_between_destinations_is_labeled_as_address_space() {
-    for (second_order, basis) in [([0, 1, 2], "of queries"), ([0, 2, 1], "of address space")] {
-        let deployment = SampledDeployment::new([[0, 1, 2], second_order, [1, 2, 0]], "", "");
-        let mut server = ObservedServer::start(&deployment, Some([6, 1, 1]));
-        server.fail(&nodes_of(&[0]));
-        server.run_secs(20);
-        let markdown = build_report_document(&server.verified_report(basis), 0).to_markdown();
-        let table = markdown.split("Rerouted traffic").nth(1).unwrap().split("\n#").next().unwrap();
-        let rows: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).skip(2).collect();
-        assert!(!rows.is_empty() && rows.iter().all(|row| row.contains(basis)), "{table}");
-    }
+fn sampled_queries_divide_a_clusters_share_among_its_destinations() {
+    // c0 has three quarters of the queries. Iceland has a third of its addresses, but nine in ten of its sampled queries.
+    let deployment = SampledDeployment::new([[0, 1, 2], [0, 2, 1], [1, 2, 0]], "", "");
+    let mut server = ObservedServer::start(&deployment, Some([4, 1, 1]));
+    let networks =
+        [(20, 90), (32, 10), (48, 33)].map(|(first, count)| vec![IpAddr::from([first, 0, 1, 0]); count]);
+    server.recorded.moves.recent_networks = networks.concat();
+    server.fail(&nodes_of(&[0]));
+    server.run_secs(20);
+
+    let markdown = build_report_document(&server.recorded.build_report(), 0).to_markdown();
+    let positions =
+        ["| c0 | c1 | 67.5% of queries |", "| c0 | c2 | 7.5% of queries |"].map(|row| markdown.find(row));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{markdown}");
 }

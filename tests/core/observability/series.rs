@@ -332,12 +332,15 @@ fn failed_cluster_reports_its_earlier_share_and_where_its_queries_went() {
     server.run(15, TRAFFIC);
     server.fail("sin");
     let summary = server.alert_summary();
-    assert!(summary.ends_with("; sin had 40.0% of queries"), "before the next sample: {summary}");
+    assert!(
+        summary.ends_with("; sin had 40.0% of this nameserver's queries"),
+        "before the next sample: {summary}"
+    );
     server.run(1, TRAFFIC);
     assert_eq!(server.shares.failovers["sin"].to_of, AddressSpace, "only 40 queries have moved");
     server.run(70, TRAFFIC);
     let summary = server.alert_summary();
-    let expected = "); sin had 40.0% of queries, which now go to fra (75%), sea (25%)";
+    let expected = "); sin had 40.0% of this nameserver's queries, which now go to fra (75%), sea (25%)";
     assert!(summary.ends_with(expected) && !summary.contains("failed over"), "{summary}");
     assert_eq!(server.shares.current["fra"], ClusterShare { fraction: 0.9, of: Queries });
     server.restart_after(Duration::from_secs(5));

@@ -63,5 +63,8 @@ fn status_shows_shares_of_queries_and_where_drained_traffic_went() {
     send_queries(&server, SINGAPORE, 100);
     wait_until("the moved queries are counted", || fetch_sin(&server)["failover"]["to_of"] == "queries");
     let text = server.cli_stdout(&["status", "--format", "text"]);
-    assert!(text.contains("sin  had 75.0% of queries; its queries now go to fra (100%)"), "{text}");
+    assert!(
+        text.contains("sin  had 75.0% of this nameserver's queries; its queries now go to fra (100%)"),
+        "{text}"
+    );
 }

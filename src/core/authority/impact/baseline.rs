@@ -1,5 +1,6 @@
 //! Simulates failures against a baseline: a snapshot with all of its clients assigned to clusters.
 
+mod audience;
 mod demand;
 
 use std::cell::OnceCell;
@@ -7,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use self::audience::AudienceGroup;
+pub use self::audience::{AudienceImpact, EventAudience};
 use self::demand::DemandBasis;
 pub use self::demand::DemandModel;
 use super::assignment::{
@@ -22,7 +25,7 @@ use super::report::{
 use super::route_succession::is_same_map;
 use super::rtt_sample::{RttSample, sample_clients};
 use crate::authority::capacity::capacity_in_rotation;
-use crate::authority::plan::{ChoiceKey, RoutingMap, ServiceRoute};
+use crate::authority::plan::{ChoiceKey, Plan, RoutingMap, ServiceRoute};
 use crate::authority::snapshot::Snapshot;
 use crate::steering::address_weights::located_ranges;
 use crate::steering::choose::PoolStatus;
@@ -59,6 +62,7 @@ pub struct ImpactBaseline<'s> {
     /// A description of the source of the demand figures.
     demand_source: String,
     basis: DemandBasis,
+    audience: Option<AudienceGroup>,
 }
 
 /// Services that have the same answers.
@@ -84,6 +88,34 @@ struct BaselineGroup<'s> {
     cluster_shares: Vec<f64>,
 }
 
+impl<'s> BaselineGroup<'s> {
+    /// Returns a group with the one service of `route`.
+    fn new(
+        plan: &Plan,
+        route: &'s ServiceRoute,
+        weights: Arc<ClientWeights>,
+        assignments: RouteAssignments,
+        rtts: Arc<RttSample>,
+    ) -> BaselineGroup<'s> {
+        let service = plan.service(route.service);
+        let shares =
+            plan.inventory.ids().map(|id| assignments.cluster_share(id).combined_share(weights.has_clients));
+        BaselineGroup {
+            route,
+            rtts,
+            names: vec![service.owner.to_string()],
+            critical_count: usize::from(service.is_critical),
+            demand: service.demand,
+            list_rates: vec![1.0; weights.lists.len()],
+            relative_demand: 0.0,
+            slot_demand: OnceCell::new(),
+            cluster_shares: shares.collect(),
+            weights,
+            assignments,
+        }
+    }
+}
+
 impl<'s> ImpactBaseline<'s> {
     /// `peak_utilization` is a fraction of a cluster's capacity. [`DemandModel`] says which clusters have it.
     pub fn new(
@@ -92,7 +124,8 @@ impl<'s> ImpactBaseline<'s> {
         demand: &DemandModel,
         peak_utilization: f64,
     ) -> ImpactBaseline<'s> {
-        let mut baseline = ImpactBaseline::with_cached_weights(before, locations, |_, _| None);
+        let mut baseline =
+            ImpactBaseline::with_cached_weights(before, &before.plan.routes, locations, |_, _| None);
         baseline.apply_demand_model(demand, peak_utilization);
         baseline
     }
@@ -110,7 +143,8 @@ impl<'s> ImpactBaseline<'s> {
                 .find(|group| group.route.ecs == ecs && is_same_map(group.map(&self.before.plan), map))?;
             Some(Arc::clone(&same.weights))
         };
-        let mut baseline = ImpactBaseline::with_cached_weights(other, overlays.locations, find_weights);
+        let mut baseline =
+            ImpactBaseline::with_cached_weights(other, &other.plan.routes, overlays.locations, find_weights);
         baseline.copy_demand_from(self, overlays);
         baseline
     }
@@ -119,6 +153,7 @@ impl<'s> ImpactBaseline<'s> {
     /// another baseline. The callback's second argument is whether the map is for queries with ECS.
     fn with_cached_weights(
         before: &'s Snapshot,
+        routes: &'s [ServiceRoute],
         locations: &LocationTable,
         find_weights: impl Fn(&RoutingMap, bool) -> Option<Arc<ClientWeights>>,
     ) -> ImpactBaseline<'s> {
@@ -131,7 +166,7 @@ impl<'s> ImpactBaseline<'s> {
         let clients = sample_clients(&ranges);
         let mut rtt_cache = HashMap::new();
 
-        for route in &plan.routes {
+        for route in routes {
             let service = plan.service(route.service);
             // Skip routes that do not choose a cluster: the name identifies one, or a CNAME has already
             // chosen it.
@@ -149,37 +184,16 @@ impl<'s> ImpactBaseline<'s> {
             }
 
             let weights = weight_cache.entry((route.map, route.ecs)).or_insert_with(|| {
-                let slot_source =
-                    if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress };
+                let slot_source = SlotSource::for_route(route);
                 let map = plan.map(route.map);
                 find_weights(map, route.ecs)
                     .unwrap_or_else(|| Arc::new(ClientWeights::new(&map.policy_map, slot_source, &ranges)))
             });
             let assignments = RouteAssignments::new(before, route, weights);
-            let weights = Arc::clone(weights);
-            let cluster_shares = plan
-                .inventory
-                .ids()
-                .map(|id| assignments.cluster_share(id).combined_share(weights.has_clients))
-                .collect();
-            let names = vec![service.owner.to_string()];
-            let demand = service.demand;
             let rtts = rtt_cache
                 .entry(route.map)
                 .or_insert_with(|| Arc::new(RttSample::new(plan, route, locations, &clients)));
-            groups.push(BaselineGroup {
-                route,
-                rtts: Arc::clone(rtts),
-                names,
-                critical_count: usize::from(service.is_critical),
-                demand,
-                list_rates: vec![1.0; weights.lists.len()],
-                relative_demand: 0.0,
-                slot_demand: OnceCell::new(),
-                weights,
-                assignments,
-                cluster_shares,
-            });
+            groups.push(BaselineGroup::new(plan, route, Arc::clone(weights), assignments, Arc::clone(rtts)));
         }
 
         let mut exempt_clusters = plan.find_noncritical_clusters();
@@ -198,6 +212,7 @@ impl<'s> ImpactBaseline<'s> {
             load_per_demand: None,
             demand_source: String::new(),
             basis: DemandBasis::Addresses,
+            audience: None,
         }
     }
 
@@ -310,24 +325,27 @@ impl<'s> ImpactBaseline<'s> {
                 cluster: plan.inventory.cluster(id).key.to_string(),
                 share_before: share(self.cluster_demand[index]),
                 share_after: share(settled[index]),
-                full_before: self.utilization(self.cluster_demand[index], self.capacities[index]),
+                full_before: self.utilization_before(index),
                 full_at_once: self.utilization(immediate[index], capacities[index]),
                 full_after: self.utilization(settled[index], capacities[index]),
                 traffic_before: self.to_traffic(self.cluster_demand[index], id),
                 traffic_after: self.to_traffic(settled[index], id),
+                capacity_after: capacities[index].filter(|_| !plan.inventory.cluster(id).is_elastic),
                 is_cdn: plan.inventory.cluster(id).is_external(),
                 is_exempt: self.exempt_clusters.contains(&id),
             });
         }
 
+        let audience = self.measure_audience(rebalanced.unwrap_or(after));
         ImpactReport {
+            audience,
             killed: Vec::new(),
             down: Vec::new(),
             nodes: 0,
             services,
             answered: self.service_count,
             moved: score.moved,
-            unanswered: score.unanswered,
+            unanswered: audience.map_or(0.0, |audience| audience.unanswered).max(score.unanswered),
             added_ms: score.added_ms,
             queries: (self.basis == DemandBasis::Queries).then_some(score.weighted),
             by_size: (self.basis == DemandBasis::ClusterSize).then_some(score.weighted),
@@ -371,7 +389,7 @@ impl<'s> ImpactBaseline<'s> {
         clear_rounding_errors(&mut immediate, self.cluster_demand.iter().sum());
         let capacities = self.capacities_after(after, &changed);
         for (index, id) in self.before.plan.inventory.ids().enumerate() {
-            let full_before = self.utilization(self.cluster_demand[index], self.capacities[index]);
+            let full_before = self.utilization_before(index);
             let full_after = self.utilization(immediate[index], capacities[index]);
             if !self.exempt_clusters.contains(&id) && causes_overload(full_before, full_after) {
                 score.overload = score.overload.max(full_after.unwrap_or(0.0));
@@ -394,7 +412,13 @@ impl<'s> ImpactBaseline<'s> {
         let cluster = inventory.cluster(id);
         let is_speed = cluster.has_link_speed
             || cluster.is_external() && inventory.clusters.iter().any(|own| own.has_link_speed);
-        Some(Traffic { amount: demand * self.load_per_demand?, is_speed })
+        Some(Traffic::from_load(demand * self.load_per_demand?, is_speed))
+    }
+
+    /// Returns `None` for an audience, so that any overload counts, whatever its cause.
+    fn utilization_before(&self, index: usize) -> Option<f64> {
+        self.utilization(self.cluster_demand[index], self.capacities[index])
+            .filter(|_| self.audience.is_none())
     }
 
     fn utilization(&self, demand: f64, capacity: Option<f64>) -> Option<f64> {

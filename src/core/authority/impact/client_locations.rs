@@ -106,6 +106,10 @@ impl ClientLocations {
         &self.areas
     }
 
+    pub fn find_country(&self, address: IpAddr) -> Option<Country> {
+        self.areas[self.find_area(address)? as usize].country
+    }
+
     /// Returns an index into [`areas`](ClientLocations::areas), or `None` if `address` is not a client.
     pub(crate) fn find_area(&self, address: IpAddr) -> Option<u32> {
         let (area_id, _) = match address {

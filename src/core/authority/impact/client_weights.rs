@@ -1,5 +1,6 @@
 //! Computes the share of clients in each ranked list and slot of a map.
 
+use crate::authority::plan::ServiceRoute;
 use crate::steering::address_weights::{
     count_clients, count_clients_in_ranges, for_each_run_part, last_key_in_prefix,
 };
@@ -67,7 +68,21 @@ pub enum SlotSource {
     ResolverAddress,
 }
 
+impl SlotSource {
+    pub(super) fn for_route(route: &ServiceRoute) -> SlotSource {
+        if route.ecs { SlotSource::ClientSubnet } else { SlotSource::ResolverAddress }
+    }
+}
+
 impl ClientWeights {
+    /// `other` is for the same map, and its clients become `fraction` of these.
+    pub(super) fn add_ipv4_clients(&mut self, other: &ClientWeights, fraction: f64) {
+        self.has_clients[IpFamily::V4 as usize] = true;
+        for (share, added) in self.lists.iter_mut().flatten().zip(other.lists.iter().flatten()) {
+            share.v4 += added.v4 * fraction;
+        }
+    }
+
     /// `ranges` are the [located ranges](crate::steering::address_weights::located_ranges) of each family.
     pub(super) fn new(
         policy_map: &PolicyMap,

@@ -155,7 +155,7 @@ impl ClientGroup {
 
     /// Returns the first choice of clients that have `list`, or that a CNAME has sent to `cname_cluster`. Clusters without
     /// nodes for these services do not count.
-    fn find_home(
+    pub(crate) fn find_home(
         &self,
         snapshot: &Snapshot,
         list: &RankedList,

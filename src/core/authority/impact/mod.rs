@@ -7,6 +7,7 @@
 //! map_overlay       which ranked list each client has in two versions of a map
 //! clients           which clients get an address now, and which would lose their answer
 //! baseline          a snapshot with its clients assigned to clusters; compares it with the snapshot after a failure
+//!   audience        the viewers of an event, as further clients
 //! assignment        which cluster serves each list and slot, and each node's share of clients
 //! flow              clients that move from one cluster to another
 //! percentiles       median, 95th percentile and maximum of the latency that a move adds

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use serde::Serialize;
 
+use super::baseline::AudienceImpact;
 pub use super::percentiles::WeightedPercentiles;
 use crate::topology::traffic::Traffic;
 
@@ -33,6 +34,9 @@ pub struct ImpactReport {
     /// The same three figures weighted by cluster size, if the demand is estimated from that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_size: Option<QueryImpact>,
+    /// What the viewers of an event get, if the demand is theirs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience: Option<AudienceImpact>,
     /// The highest cluster utilization after the failure. `None` if no cluster with a capacity has demand.
     pub fullest: Option<f64>,
     /// The load of each cluster.
@@ -163,6 +167,9 @@ pub struct ClusterLoadImpact {
     pub traffic_before: Option<Traffic>,
     /// The load after rebalancing.
     pub traffic_after: Option<Traffic>,
+    /// The capacity that remains in rotation. `None` if it is unknown or unlimited.
+    #[serde(skip)]
+    pub capacity_after: Option<f64>,
     #[serde(skip)]
     pub is_cdn: bool,
     /// Whether this is a CDN that takes any load, or a cluster of only noncritical services.

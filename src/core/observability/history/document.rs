@@ -101,23 +101,25 @@ impl ReportDocument {
         if !self.remarks.is_empty() {
             let _ = writeln!(out, "\n{}", escape_markup(&self.remarks.join(" ")));
         }
-        for section in &self.sections {
-            let _ = writeln!(out, "\n## {}", escape_markup(&section.title));
-            if !section.rows.is_empty() {
-                let _ = writeln!(
-                    out,
-                    "\n| {} |\n|{}",
-                    section.columns.join(" | "),
-                    " --- |".repeat(section.columns.len())
-                );
-            }
-            for row in &section.rows {
-                let cells: Vec<String> = row.cells.iter().map(|cell| escape_markup(cell)).collect();
-                let _ = writeln!(out, "| {} |", cells.join(" | "));
-            }
-            for remark in &section.remarks {
-                let _ = writeln!(out, "\n{}", escape_markup(remark));
-            }
+        out.extend(self.sections.iter().map(ReportSection::to_markdown));
+        out
+    }
+}
+
+impl ReportSection {
+    /// Starts with an empty line.
+    pub fn to_markdown(&self) -> String {
+        let mut out = format!("\n## {}\n", escape_markup(&self.title));
+        if !self.rows.is_empty() {
+            let _ =
+                writeln!(out, "\n| {} |\n|{}", self.columns.join(" | "), " --- |".repeat(self.columns.len()));
+        }
+        for row in &self.rows {
+            let cells: Vec<String> = row.cells.iter().map(|cell| escape_markup(cell)).collect();
+            let _ = writeln!(out, "| {} |", cells.join(" | "));
+        }
+        for remark in &self.remarks {
+            let _ = writeln!(out, "\n{}", escape_markup(remark));
         }
         out
     }

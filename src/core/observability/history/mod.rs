@@ -37,6 +37,7 @@ pub mod period;
 mod query_shares;
 pub mod report;
 pub mod report_text;
+mod sampled_clients;
 pub mod server_log;
 pub mod summary;
 pub mod traffic_impact;

@@ -2,8 +2,7 @@
 //!
 //! The query path counts answers by service and by the cluster in the answer, not by the cluster that the
 //! client prefers. Each cluster's share is therefore learned while it serves its own clients, and is retained
-//! while they are elsewhere. As in `drill --live`, a cluster's queries are divided among its clients by
-//! address space.
+//! while they are elsewhere. The caller divides a cluster's queries among its clients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

@@ -39,9 +39,9 @@ pub(super) struct ShiftPhase {
 }
 
 impl ShiftPhase {
-    /// Returns the share of clients multiplied by the duration in ms.
+    /// Returns the share of queries, or else of clients, multiplied by the duration in ms.
     fn weight(&self) -> f64 {
-        self.share * (self.until_ms - self.since_ms).max(1) as f64
+        self.query_share.unwrap_or(self.share) * (self.until_ms - self.since_ms).max(1) as f64
     }
 }
 
@@ -251,7 +251,7 @@ pub(super) fn mean_added_ms(shifts: &[PhasedShift<'_>]) -> Option<f64> {
     (total > 0.0).then(|| sum / total)
 }
 
-/// Returns the main countries, largest first, each with its share of the clients' address space averaged over
+/// Returns the main countries, largest first, each with its share of the clients averaged over
 /// the whole duration. Ignores a nameserver that recorded the countries for less than half of the traffic
 /// that it shifted.
 pub(super) fn mean_countries(shifts: &[PhasedShift<'_>]) -> Vec<(String, f64)> {

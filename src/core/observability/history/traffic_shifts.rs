@@ -2,6 +2,7 @@
 //! do not get their preferred cluster.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use super::entry::{IdleCluster, TrafficShiftKey, TrafficShiftState};
 use super::outages::FailOpenPools;
 use super::period::ClockReading;
 use super::query_shares::QueryShareEstimator;
+use super::sampled_clients::SampledClients;
 use crate::authority::impact::displaced::{
     ClientGroup, DisplacedClients, DisplacementReason, find_displacements,
 };
@@ -70,6 +72,8 @@ pub struct TrafficShiftTracker {
     last_scan: Option<(Instant, Duration)>,
     ongoing: BTreeMap<TrafficShiftKey, OngoingShift>,
     query_shares: QueryShareEstimator,
+    /// The client network of each recently sampled query.
+    pub recent_networks: Vec<IpAddr>,
 }
 
 /// A shift as it was last reported.
@@ -127,6 +131,8 @@ pub struct ShiftedClients {
     pub map: Arc<RoutingMap>,
     /// The clients' ranked lists: see [`DisplacedClients::lists`].
     pub lists: Vec<(u32, f64)>,
+    /// The networks of their sampled queries, each with a weight. `None` if the server has sampled too few.
+    pub networks: Option<Vec<(IpAddr, f64)>>,
 }
 
 impl TrafficShiftTracker {
@@ -249,12 +255,20 @@ impl TrafficShiftTracker {
         self.query_shares.set_routing(&snapshot, &self.audiences, &displacements);
 
         self.has_returning_clients = false;
+        let mut samples = HashMap::new();
         for mut displaced in displacements {
             let audience = &self.audiences[displaced.client_group];
+            let sample = samples
+                .entry(displaced.client_group)
+                .or_insert_with(|| SampledClients::new(&snapshot, audience, &self.recent_networks))
+                .as_ref();
             let share = displaced.share;
+            let weighted_share = sample.and_then(|sample| sample.weighted_share(&displaced)).unwrap_or(share);
             let query_share = match audience.split_by_cname_home(&snapshot, &displaced) {
                 Some(homes) => self.query_shares.query_share_after_cname(&snapshot.plan, audience, &homes),
-                None => self.query_shares.query_share(&snapshot.plan, audience, displaced.from, share),
+                None => {
+                    self.query_shares.query_share(&snapshot.plan, audience, displaced.from, weighted_share)
+                }
             };
             let is_balanced =
                 matches!(displaced.reason, DisplacementReason::Load | DisplacementReason::Quality);
@@ -314,7 +328,9 @@ impl TrafficShiftTracker {
             let state = TrafficShiftState { key: key.clone(), since_ms, at_ms, share, query_share, added_ms };
             self.ongoing.insert(key, OngoingShift { state: state.clone(), lists, regained_slots });
             let map = Arc::clone(audience.client_map(&snapshot));
-            let clients = (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists });
+            let networks = sample.map(|sample| sample.find_networks(&displaced));
+            let clients =
+                (!has_same_lists).then_some(ShiftedClients { map, lists: displaced.lists, networks });
             changes.push(TrafficShiftChange { state, clients });
         }
 

@@ -59,7 +59,10 @@ impl ClusterShare {
             (ClusterShareBasis::AddressSpace, Some(largest)) => {
                 format!("{} of address space for {}", format_percent(largest.fraction), largest.service)
             }
-            _ => self.to_string(),
+            (ClusterShareBasis::AddressSpace, None) => self.to_string(),
+            (ClusterShareBasis::Queries, _) => {
+                format!("{} of this nameserver's queries", format_percent(self.fraction))
+            }
         }
     }
 }

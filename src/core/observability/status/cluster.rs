@@ -56,6 +56,9 @@ pub struct ClusterStatus {
     pub paths: Option<BTreeMap<StatusKeyword, Option<PathQuality>>>,
     /// The fraction of the cluster's capacity that is in use, or `None` without current reports.
     pub reported_load: Option<f64>,
+    /// Present only with link speeds and byte counters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<super::ClusterTraffic>,
     /// Whether there are such reports, but a missing capacity keeps load balancing from moving clients. Present only if `true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub balancing_off: bool,

@@ -56,7 +56,7 @@ impl<'l> CheckReadings<'l> {
         CheckReadings(latest)
     }
 
-    fn find_current(&self, state: &TargetState, now: Instant) -> Option<&ReportedLoad> {
+    pub(super) fn find_current(&self, state: &TargetState, now: Instant) -> Option<&ReportedLoad> {
         let spec = &state.target.spec;
         let load = *self.0.get(&(&*spec.key.cluster, &*spec.key.node, &*spec.key.check))?;
         (now <= load.reported_at + spec.check.interval + spec.check.timeout + MAX_TRAFFIC_DELAY)

@@ -7,7 +7,7 @@ use super::format::{format_count, format_percent, render_message};
 use super::health::{ClusterUtilization, HealthBadge};
 use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
-    render_share, render_shed_destinations,
+    render_share, render_shed_destinations, render_traffic,
 };
 use super::{DashboardData, actions, events, graphs, machines, nodes, overrides, problems};
 use steerdns_core::observability::shares::format_destination_shares;
@@ -89,7 +89,7 @@ fn render_facts(data: &DashboardData, cluster: &ClusterStatus) -> Html {
             @if let Some(utilization) = ClusterUtilization::from_cluster(cluster) {
                 dt { "Load" }
                 dd {
-                    (render_load(utilization))
+                    (render_load(utilization)) (render_traffic(cluster))
                     @if let Some((node, load)) = fullest { p { "Fullest node: " (node) ", " (format_percent(load)) " used" } }
                     @if let Some(notices) = render_load_notices(cluster) { p { (notices) } }
                     @if let Some(destinations) = render_shed_destinations(cluster, usize::MAX, params) { p { (destinations) } }

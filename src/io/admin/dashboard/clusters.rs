@@ -13,7 +13,7 @@ use super::list::{
 use super::nodes::NodeRow;
 use super::traffic::{
     describe_share_basis, render_failover, render_load, render_load_notices, render_routing_notices,
-    render_share, render_shed_destinations,
+    render_share, render_shed_destinations, render_traffic,
 };
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
 use steerdns_core::observability::alert::display_state::DisplayState;
@@ -188,7 +188,9 @@ pub(super) fn render_clusters(data: &DashboardData) -> Html {
 
 /// Renders the table of the clusters in `rows`. A second line explains a cluster's problems, if it has any.
 pub(super) fn render_cluster_table(data: &DashboardData, rows: &[ClusterRow]) -> Html {
-    let loads = rows.iter().map(|row| row.fullest_part().map_or_default(|(_, load)| render_load(load)));
+    let loads = rows.iter().map(|row| {
+        row.fullest_part().map_or_default(|(part, load)| html! { (render_load(load)) (render_traffic(part)) })
+    });
     let timelines = rows.iter().map(|row| {
         let fullest = row.fullest_part().map_or(row.parts[0], |(part, _)| part);
         html! { (graphs::render_load_history(data, fullest)) (graphs::render_cluster_timeline(data, row.name, &row.parts)) }

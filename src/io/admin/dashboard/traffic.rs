@@ -115,3 +115,8 @@ pub(super) fn render_load(utilization: ClusterUtilization) -> Html {
         span class=(tone) { (utilization.to_label()) }
     }
 }
+
+/// Renders a line such as `31 of 50 Gbit/s`, if the cluster's traffic is known.
+pub(super) fn render_traffic(cluster: &ClusterStatus) -> Html {
+    html! { @if let Some(traffic) = cluster.traffic { div.small.quiet { (traffic.to_string()) } } }
+}

@@ -98,13 +98,13 @@ fn drain_rule_and_blocked_path_give_the_same_answers_and_move_nobody_else() {
 #[test]
 fn drained_cluster_is_the_last_resort_and_returns_when_the_drain_expires() {
     let files = files_with(&[], "");
-    let mut sim = start_with_drain(&files, "jkt@country:ID", Some(Duration::from_secs(600)));
+    let mut sim = start_with_drain(&files, "jkt@country:ID", Some(Duration::from_secs(60)));
     let jakarta: IpAddr = "192.0.2.21".parse().unwrap();
     assert!(
         resolve(&sim, 64).iter().flatten().all(|addresses| addresses.len() == 1 && addresses[0] != jakarta)
     );
 
-    sim.advance(Duration::from_secs(601));
+    sim.advance(Duration::from_secs(61));
     apply_drains(&mut sim, &files);
     assert_eq!(resolve(&sim, 64), resolve(&start_all_up(&files), 64));
 

@@ -271,7 +271,7 @@ impl ImpactBaseline<'_> {
     }
 
     /// Derives the demand of groups and clusters from the list rates and the query rates.
-    fn update_cluster_demand(&mut self) {
+    pub(super) fn update_cluster_demand(&mut self) {
         let before = self.before;
         self.cluster_demand = vec![0.0; self.query_rates.len()];
         for group in &mut self.groups {

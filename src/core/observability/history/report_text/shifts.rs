@@ -2,7 +2,6 @@
 //! their preferred cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use super::{
     ReportSectionBuilder, describe_shift_cause, describe_skip_reason, format_name_list, format_secs,
@@ -12,7 +11,6 @@ use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
 use crate::observability::history::document::{ReportRow, ReportSection};
 use crate::observability::history::entry::{IdleCluster, TrafficShiftKey};
-use crate::observability::history::period::WallTime;
 use crate::observability::history::report::TrafficShift;
 use crate::observability::history::traffic_impact::{TrafficImpact, mean_added_ms, mean_countries};
 
@@ -35,20 +33,16 @@ const SHIFT_COLUMNS: [&str; 9] = [
     "Services",
 ];
 
-/// By source and destination, the disjoint periods in which clients went that way, in time order.
-type DestinationIndex<'s> = BTreeMap<&'s str, BTreeMap<Option<&'s str>, Vec<Range<WallTime>>>>;
-
 impl ReportSectionBuilder<'_> {
     pub(super) fn traffic_shifts_section(&self) -> ReportSection {
         let shifts: Vec<&TrafficShift> = self.report.moves.iter().collect();
         let rows = self.traffic_shift_rows(&shifts);
         let mut section = self.build_section("Rerouted traffic", &SHIFT_COLUMNS, rows, "");
-        let note = "A share of queries refers to all steered queries, and is estimated from the queries that \
-                    each cluster received before its clients moved. A share of address space refers to the \
-                    client IP addresses of the most affected service, and is shown if too few queries were \
-                    counted, or if the clients of a cluster moved to several others. \
-                    Countries are shares of the moved address space. Clients receive a new DNS answer \
-                    within one TTL.";
+        let note = "A share of queries refers only to the nameservers in this report; others can differ widely. \
+                    It is estimated from the queries that each cluster received before its clients moved, and \
+                    a sample of them gives the destinations' shares and the countries. If too few queries were counted, \
+                    all shares are of the client IP addresses of the most affected service. Clients receive a new \
+                    DNS answer within one TTL.";
         let avoidable: Vec<_> = shifts.into_iter().filter(|shift| shift.key.idle.is_some()).collect();
         section.remarks.extend((!avoidable.is_empty()).then(|| {
             format!(
@@ -84,24 +78,20 @@ impl ReportSectionBuilder<'_> {
             }
         }
         rows.extend(brief.into_iter().flat_map(merge_adjacent_groups));
-        rows.sort_by_key(|group| group[0].since);
 
-        let destinations = index_destinations(shifts);
-        rows.iter().map(|group| self.traffic_shift_row(group, &destinations)).collect()
+        let size = |group: &[&TrafficShift]| group[0].query_share.unwrap_or(group[0].share);
+        rows.sort_by(|a, b| a[0].since.cmp(&b[0].since).then(size(b).total_cmp(&size(a))));
+        rows.iter().map(|group| self.traffic_shift_row(group)).collect()
     }
 
     /// Builds one row of the incident report's rerouting table for a `group` of traffic shifts (periods in
     /// which clients did not get healthy nodes of their preferred cluster), which must be non-empty and start
     /// with the earliest. The duration, shares of traffic,
     /// countries and latency all describe the group's clients within the report's period.
-    fn traffic_shift_row(&self, group: &[&TrafficShift], destinations: &DestinationIndex<'_>) -> ReportRow {
+    fn traffic_shift_row(&self, group: &[&TrafficShift]) -> ReportRow {
         let keys = || group.iter().map(|shift| &shift.key);
         let phases: Vec<_> = group.iter().map(|shift| shift.as_phased()).collect();
-        // Queries are counted for the cluster that lost them. How they divide among destinations is not recorded.
-        let impact = match has_other_destination(group, destinations) {
-            true => TrafficImpact::measure_address_space(&phases),
-            false => TrafficImpact::measure(&phases, &self.report.query_weights),
-        };
+        let impact = TrafficImpact::measure(&phases, &self.report.query_weights);
 
         let countries = mean_countries(&phases).into_iter();
         let countries: Vec<String> =
@@ -139,34 +129,6 @@ impl ReportSectionBuilder<'_> {
             keys().any(|key| key.gets != "answered"),
         )
     }
-}
-
-/// `shifts` are in time order.
-fn index_destinations<'s>(shifts: &[&'s TrafficShift]) -> DestinationIndex<'s> {
-    let mut index = DestinationIndex::new();
-    for &shift in shifts {
-        let periods =
-            index.entry(shift.key.from.as_str()).or_default().entry(shift.key.to.as_deref()).or_default();
-        match periods.last_mut() {
-            Some(last) if shift.since <= last.end => last.end = last.end.max(shift.until),
-            _ => periods.push(shift.since..shift.until),
-        }
-    }
-    index
-}
-
-/// Returns whether a source of `group` also sent clients to a destination outside it at the same time.
-fn has_other_destination(group: &[&TrafficShift], destinations: &DestinationIndex<'_>) -> bool {
-    let own: BTreeSet<Option<&str>> = group.iter().map(|shift| shift.key.to.as_deref()).collect();
-    for shift in group {
-        for (to, periods) in &destinations[shift.key.from.as_str()] {
-            let next = periods.partition_point(|period| period.end <= shift.since);
-            if !own.contains(to) && periods.get(next).is_some_and(|period| period.start < shift.until) {
-                return true;
-            }
-        }
-    }
-    false
 }
 
 /// Merges the groups that overlap or follow each other closely. The earliest shift comes first in each group,

@@ -1,0 +1,261 @@
+//! Predicts where an audience watches, with and without a failure, and how much larger it could be.
+
+use serde::Serialize;
+
+use super::impact_args::FailureDomain;
+use super::simulation::SimulationBaseline;
+use crate::cli::support::output::ImpactFormat;
+use crate::cli::support::table::format_table;
+use steerdns_core::authority::impact::baseline::ImpactBaseline;
+use steerdns_core::authority::impact::report::{ClusterLoadImpact, ImpactReport};
+use steerdns_core::health::overrides::NodeSelector;
+use steerdns_core::observability::history::document::{ReportRow, ReportSection};
+
+/// The search for the headroom ends once it is known within this factor.
+const HEADROOM_PRECISION: f64 = 1.04;
+/// Keeps rounding errors from pushing an exact estimate over the limit.
+const ESTIMATE_MARGIN: f64 = 1.0 - 1e-6;
+const HEADROOM_ATTEMPTS_MAX: usize = 10;
+/// A smaller share of the demand is not worth a row.
+const LISTED_SHARE_MIN: f64 = 0.0005;
+
+#[derive(Serialize)]
+pub(crate) struct EventForecast {
+    pub(crate) without_failure: EventScenario,
+    /// `null` if there is nothing to fail.
+    pub(crate) with_failure: Option<EventScenario>,
+    /// The cluster that a growing audience fills first, before any viewer moves.
+    first_full: Option<FirstFullCluster>,
+    /// The other failures that were examined. The limits apply to them too.
+    #[serde(skip)]
+    others: Vec<ImpactReport>,
+    /// Those that the audience can use, by cluster index.
+    #[serde(skip)]
+    unlimited_cdns: Vec<usize>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct EventScenario {
+    #[serde(flatten)]
+    pub(crate) impact: ImpactReport,
+    /// The largest multiple of the audience that fits without unlimited CDNs.
+    headroom: f64,
+}
+
+#[derive(Serialize)]
+struct FirstFullCluster {
+    cluster: String,
+    /// The multiple of the audience at which it is full.
+    factor: f64,
+}
+
+impl EventForecast {
+    /// `stage` has the audience. The failure is `kill`, or if that is empty, the worst one in `domain`.
+    pub(crate) fn new(
+        simulation: &SimulationBaseline,
+        mut stage: ImpactBaseline<'_>,
+        kill: &[NodeSelector],
+        domain: FailureDomain,
+    ) -> EventForecast {
+        let first_full = stage.find_first_full_cluster();
+        let first_full =
+            first_full.map(|(cluster, factor)| FirstFullCluster { cluster: cluster.to_string(), factor });
+
+        let simulator = simulation.failure_simulator(&stage);
+        let mut kill = kill.to_vec();
+        let mut others = Vec::new();
+        if kill.is_empty() {
+            let failures = simulator.simulate_each(domain.selectors(&simulation.snapshot.plan.inventory));
+            let candidates = simulator.most_severe(failures);
+            others.extend(
+                candidates.iter().map(|target| simulator.screen_failure(std::slice::from_ref(target))),
+            );
+            let worst = candidates.into_iter().zip(&others).rev().max_by(|a, b| a.1.cmp_severity(b.1));
+            kill.extend(worst.map(|(target, _)| target));
+        }
+        let usual = simulator.compute_impact(&[]);
+        let failed = (!kill.is_empty()).then(|| simulator.compute_impact(&kill));
+        drop(simulator);
+
+        let indexes = stage.audience_clusters().iter().map(|id| usize::from(id.0));
+        let unlimited_cdns = indexes.filter(|index| is_unlimited_cdn(&usual.clusters[*index])).collect();
+
+        let mut add_headroom = |impact: ImpactReport, kill: &[NodeSelector]| EventScenario {
+            headroom: find_headroom(simulation, &mut stage, kill, &impact),
+            impact,
+        };
+        EventForecast {
+            without_failure: add_headroom(usual, &[]),
+            with_failure: failed.map(|impact| add_headroom(impact, &kill)),
+            first_full,
+            others,
+            unlimited_cdns,
+        }
+    }
+
+    fn scenarios(&self) -> impl Iterator<Item = &EventScenario> {
+        std::iter::once(&self.without_failure).chain(&self.with_failure)
+    }
+
+    pub(crate) fn all_impacts(&self) -> impl Iterator<Item = &ImpactReport> {
+        self.scenarios().map(|scenario| &scenario.impact).chain(&self.others)
+    }
+
+    /// Says what no longer fits, if it did in the `old` forecast.
+    pub(crate) fn describe_regression(&self, old: &EventForecast) -> Option<String> {
+        let new_failure = self.all_impacts().find(|impact| !is_fitting(impact))?;
+        match &new_failure.killed[..] {
+            [] => is_fitting(&old.without_failure.impact).then(|| "the audience no longer fits".into()),
+            killed => (old.all_impacts().all(is_fitting))
+                .then(|| format!("the audience no longer fits if {} fails", killed.join(" and "))),
+        }
+    }
+
+    /// Renders text, or else Markdown. Each heading starts with `prefix`.
+    pub(crate) fn format_report(&self, prefix: &str, format: ImpactFormat) -> String {
+        let mut sections: Vec<ReportSection> = self.scenarios().map(EventScenario::to_section).collect();
+        sections.push(self.to_summary());
+
+        let mut out = String::new();
+        for mut section in sections {
+            section.title.insert_str(0, prefix);
+            if format == ImpactFormat::Markdown {
+                out += &section.to_markdown();
+                continue;
+            }
+
+            let mut rows: Vec<Vec<String>> = section.rows.into_iter().map(|row| row.cells).collect();
+            if !rows.is_empty() {
+                rows.insert(0, section.columns.iter().map(|column| column.to_lowercase()).collect());
+            }
+            out += &format!("\n== {}\n", section.title);
+            out.extend(format_table(&rows, false).into_iter().chain(section.remarks).map(|line| line + "\n"));
+        }
+        out
+    }
+
+    pub(crate) fn to_summary(&self) -> ReportSection {
+        let mut lines = vec![format!("demand: {}", self.without_failure.impact.demand)];
+        lines.extend(self.first_full.as_ref().map(|FirstFullCluster { cluster, factor }| {
+            format!("{cluster} is the first to fill, at {} times this audience", format_factor(*factor))
+        }));
+
+        let mut line =
+            format!("fits up to {} times this audience", format_factor(self.without_failure.headroom));
+        let failure =
+            self.with_failure.as_ref().map(|scenario| (scenario, scenario.impact.killed.join(" and ")));
+        if let Some((scenario, killed)) = &failure {
+            line += &format!("; up to {} times if {killed} fails", format_factor(scenario.headroom));
+        }
+
+        for &index in &self.unlimited_cdns {
+            let cdn = &self.without_failure.impact.clusters[index];
+            line += &format!("; that ignores {}, which would carry {}", cdn.cluster, format_traffic(cdn));
+            if let Some((scenario, _)) = &failure {
+                line +=
+                    &format!(", or {} after that failure", format_traffic(&scenario.impact.clusters[index]));
+            }
+        }
+        lines.push(line);
+        ReportSection { title: "Headroom".into(), remarks: lines, ..ReportSection::default() }
+    }
+}
+
+impl EventScenario {
+    fn to_section(&self) -> ReportSection {
+        let impact = &self.impact;
+        let outcome = if is_fitting(impact) { "fits" } else { "DOES NOT FIT" };
+        let title = match &impact.killed[..] {
+            [] => format!("Without a failure: {outcome}"),
+            killed => format!("If {} fails: {outcome}", killed.join(" and ")),
+        };
+
+        let mut clusters: Vec<&ClusterLoadImpact> = impact.clusters.iter().collect();
+        clusters.retain(|cluster| cluster.share_after >= LISTED_SHARE_MIN || cluster.is_overloaded());
+        clusters.sort_by(|a, b| b.share_after.total_cmp(&a.share_after));
+        let rows = clusters.into_iter().map(to_row).collect();
+
+        let mut remarks = Vec::new();
+        if let Some(audience) = impact.audience {
+            let rtt = audience
+                .added_ms
+                .map(|ms| format!("; added RTT: p50 {:.0} ms, p95 {:.0} ms", ms.median, ms.p95));
+            remarks.push(format!(
+                "{:.1}% of the viewers leave their nearest cluster{}",
+                audience.moved * 100.0,
+                rtt.unwrap_or_default()
+            ));
+        }
+        if impact.unanswered > 0.0 {
+            remarks.push(format!("{:.1}% get NO USABLE ANSWER", impact.unanswered * 100.0));
+        }
+        ReportSection { title, columns: vec!["Cluster", "Traffic", "Utilization"], rows, remarks }
+    }
+}
+
+fn is_fitting(impact: &ImpactReport) -> bool {
+    !impact.has_overload() && impact.unanswered <= 0.0
+}
+
+fn to_row(cluster: &ClusterLoadImpact) -> ReportRow {
+    let is_severe = cluster.is_overloaded();
+    let (traffic, utilization) = match (cluster.traffic_after, cluster.capacity_after, cluster.full_after) {
+        (Some(traffic), Some(capacity), Some(full)) => {
+            let warning = if is_severe { " OVER CAPACITY" } else { "" };
+            (traffic.format_out_of(capacity), format!("{:.0}%{warning}", full * 100.0))
+        }
+        _ => (format_traffic(cluster), "-".into()),
+    };
+    ReportRow { cells: vec![cluster.cluster.clone(), traffic, utilization], is_severe }
+}
+
+fn format_traffic(cluster: &ClusterLoadImpact) -> String {
+    cluster.traffic_after.map_or_default(|traffic| traffic.to_string())
+}
+
+/// Rounds down, so that 0.99 does not look as if it fitted.
+fn format_factor(factor: f64) -> f64 {
+    let scale = if factor < 1.2 { 100.0 } else { 10.0 };
+    (factor / ESTIMATE_MARGIN.powi(2) * scale).floor() / scale
+}
+
+fn is_unlimited_cdn(cluster: &ClusterLoadImpact) -> bool {
+    cluster.is_cdn && cluster.capacity_after.is_none()
+}
+
+/// Searches for the largest factor of the audience at which no cluster is overloaded, while `kill` and all unlimited CDNs are
+/// down. `impact` is that of `kill` alone.
+fn find_headroom(
+    simulation: &SimulationBaseline,
+    stage: &mut ImpactBaseline<'_>,
+    kill: &[NodeSelector],
+    impact: &ImpactReport,
+) -> f64 {
+    let cdns = impact.clusters.iter().filter(|cluster| is_unlimited_cdn(cluster));
+    let kill: Vec<NodeSelector> =
+        cdns.filter_map(|cdn| NodeSelector::parse(&cdn.cluster).ok()).chain(kill.iter().cloned()).collect();
+
+    let capacities: Vec<Option<f64>> = impact.clusters.iter().map(|cluster| cluster.capacity_after).collect();
+    let mut fitting = 0.0;
+    let mut too_large = stage.limit_audience_factor(&capacities);
+    let mut factor = too_large / HEADROOM_PRECISION;
+
+    for _ in 0..HEADROOM_ATTEMPTS_MAX {
+        if too_large <= fitting * HEADROOM_PRECISION * 1.001 {
+            break;
+        }
+
+        stage.scale_audience(factor);
+        let score = simulation.failure_simulator(stage).screen_failure(&kill).score();
+        if score.overload > 0.0 {
+            too_large = factor;
+        } else {
+            fitting = factor;
+        }
+
+        // The fullest cluster would just fit at this estimate, if no viewer moved.
+        let estimate = if score.overload > 0.0 { ESTIMATE_MARGIN * factor / score.overload } else { 0.0 };
+        factor = estimate.max((fitting * too_large).sqrt());
+    }
+    fitting
+}
