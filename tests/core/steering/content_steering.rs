@@ -191,8 +191,8 @@ fn node_pathways_share_the_players_and_leave_room_for_other_clusters() {
     let ranking = rank_nodes(&sim, 0, "");
     let clusters: Vec<&str> =
         ranking.available.iter().map(|(pathway, _)| &*inventory.cluster(pathway.cluster).key).collect();
-    assert_eq!(clusters, ["sin", "sin", "sin", "sin", "fra", "fra", "cdn"]);
-    assert_eq!(node_priority(&sim, 0, "")[6], "cdn", "a CDN is one pathway");
+    assert_eq!(clusters, ["sin", "sin", "sin", "sin", "cdn", "fra", "fra"]);
+    assert_eq!(node_priority(&sim, 0, "")[4], "cdn", "a CDN is one pathway");
     for (pathway, host) in &ranking.available {
         let id = pathway_ids(&sim).format(*pathway);
         assert_eq!(*host, Name::parse(&format!("{id}.live.example.com."), None).unwrap());
@@ -228,7 +228,7 @@ fn player_keeps_its_node_until_the_node_fails() {
 
     fail_nodes(&mut sim, "sin");
     let priority = node_priority(&sim, player, "sin-3.sin");
-    assert!(priority[0].ends_with(".fra") && priority.iter().all(|id| !id.ends_with("sin")), "{priority:?}");
+    assert!(priority[0] == "cdn" && priority.iter().all(|id| !id.ends_with("sin")), "{priority:?}");
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn players_leave_a_drained_node_immediately_if_it_fails() {
         sim.apply_override("drain", target, None).unwrap();
         assert_eq!(count_players(&sim, "sin-2.sin", "sin-2.sin"), PLAYER_COUNT, "{target}");
         let backup = node_priority(&sim, 0, "sin-2.sin").swap_remove(1);
-        assert_eq!(backup.ends_with(".fra"), target == "sin", "a drained node is not a backup: {backup}");
+        assert_eq!(backup == "cdn", target == "sin", "a drained node is not a backup: {backup}");
         fail_nodes(&mut sim, "sin/sin-2");
         assert_eq!(count_players(&sim, "sin-2.sin", "sin-2.sin"), 0, "{target}");
     }

@@ -51,14 +51,18 @@ impl LoadForecast {
         };
 
         let load = report.utilization;
+        if self.failover_ms.is_some_and(|failover_ms| now_ms < failover_ms + FAILOVER_MS) {
+            // An average that lags behind the step would show growth long after it.
+            self.average = None;
+        }
+
         let average = self.average.get_or_insert(load);
         *average += (load - *average) * elapsed.div_duration_f64(elapsed + AVERAGE_TIME);
         let growth_per_sec = (load - *average) / AVERAGE_TIME.as_secs_f64();
 
-        let is_failover = self.failover_ms.is_some_and(|failover_ms| now_ms < failover_ms + FAILOVER_MS);
         let is_growing = growth_per_sec >= MIN_GROWTH_PER_SEC;
         self.growth_time = if is_growing { self.growth_time + elapsed } else { Duration::ZERO };
-        if is_failover || self.growth_time < MIN_GROWTH_TIME {
+        if self.growth_time < MIN_GROWTH_TIME {
             return 0.0;
         }
 

@@ -111,9 +111,9 @@ fn share_divides_the_audience_that_the_clusters_would_have_without_it() {
 }
 
 #[test]
-fn cdn_has_only_the_load_that_a_share_gives_it() {
+fn cdn_starts_with_only_the_load_that_a_share_gives_it() {
     let overflow = two_sites([100, 100], "clusters = ['sin', 'fra', 'cdn']", CDN);
-    assert_utilization(&overflow, "sin", &[], "cdn", [0.0, 0.0]);
+    assert_utilization(&overflow, "sin", &[], "cdn", [0.0, 0.3]);
 
     let shared = two_sites([100, 100], "share = { own = 50, cdn = 50 }", CDN);
     assert_utilization(&shared, "cdn", &[], "sin", [0.6, 1.2]);

@@ -281,7 +281,10 @@ fn last_own_cluster_next_to_a_cdn_is_limited_if_it_keeps_failing() {
 fn failover_does_not_depend_on_how_many_pools_close_or_in_which_order() {
     for setup in Setup::all() {
         // At 20%, London has spare capacity for everyone.
-        for (paris_load, london_shares) in [(0.6, 0.4..0.5), (0.2, 0.99..1.01)] {
+        // A CDN takes what the neighbors keep free for a large resolver.
+        let (divided, cdn_share) = if setup.has_cdn { (0.3..0.5, 0.1) } else { (0.4..0.5, 0.0) };
+        for (paris_load, london_shares, max_cdn_share) in [(0.6, divided, cdn_share), (0.2, 0.99..1.01, 0.0)]
+        {
             let pool_count = Platform::start(setup, USUAL_LOADS).steering.targets(&[PARIS]).len();
             for (first, spares_ingest) in (0..pool_count).flat_map(|first| [(first, false), (first, true)]) {
                 let mut platform = Platform::start(setup, [paris_load, 0.3, 0.3, 0.3]);
@@ -295,7 +298,7 @@ fn failover_does_not_depend_on_how_many_pools_close_or_in_which_order() {
                 let shares = &platform.answers[PARIS];
                 let context = format!("{setup:?}, pool {first} first, {spares_ingest}: {shares:?}");
                 assert!(london_shares.contains(&shares[LONDON]), "{context}");
-                assert!(shares[ASHBURN] + shares[CDN] == 0.0, "{context}");
+                assert!(shares[ASHBURN] == 0.0 && shares[CDN] <= max_cdn_share, "{context}");
                 assert!(platform.peak_load(0..4) < 0.9, "{context}: {}", platform.peak_load(0..4));
             }
         }
