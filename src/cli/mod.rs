@@ -88,7 +88,7 @@ Options:
 {options}
 
 Set STEERDNS_FORMAT to `text` or `json` to change the default output format.
-Set STEERDNS_SERVER and STEERDNS_TOKEN to operate nameservers from another machine.
+Set STEERDNS_SERVER and STEERDNS_TOKEN to work from another machine.
 ";
 
 /// A nameserver that routes each client to the nearest healthy cluster.

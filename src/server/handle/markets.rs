@@ -19,8 +19,6 @@ use steerdns_io::admin::requests::OverrideRequest;
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_LISTED_CLUSTERS: usize = 3;
-/// How the version of a release that ignores these drains starts.
-const UNSUPPORTING_VERSION: &str = "steerdns 0.8.";
 
 /// What the reply to a new drain needs.
 pub(super) struct CheckedMarket {
@@ -64,8 +62,7 @@ impl ServerHandle {
         let fleet = self.fleet.wait_for_join().await?;
         let member = fleet.member();
         let mut peers = member.peers().iter();
-        let (name, _) =
-            peers.find(|(_, peer)| peer.state().summary.version.starts_with(UNSUPPORTING_VERSION))?;
+        let (name, _) = peers.find(|(_, peer)| peer.ignores_market_drains())?;
         Some(Arc::clone(name))
     }
 
@@ -95,7 +92,8 @@ impl ServerHandle {
             spawn_blocking(move || find_destinations(&before, &after, &market, &locations)).await;
         let moves = match destinations.unwrap_or_default() {
             none if none.is_empty() => {
-                "these clients keep their first cluster: it is another one, or the only one left".into()
+                "no further clients move: they already get another cluster, or this is the only one left"
+                    .into()
             }
             keys => format!("these clients move to {}", join_truncated(keys, MAX_LISTED_CLUSTERS)),
         };

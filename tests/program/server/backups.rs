@@ -155,7 +155,7 @@ fn the_certificate_and_key_are_restored_but_do_not_overwrite_existing_ones() {
     fs::write(&chain, "a chain").unwrap();
     let incomplete = backup_dir.path().join("lacking.tar");
     let message = run_ok(&["backup", incomplete.to_str().unwrap()], &fixture.config_path());
-    assert!(message.contains("skipped the `[https]` certificate and key"), "{message}");
+    assert!(message.contains("skipped the TLS certificate and key"), "{message}");
     fs::write(&key, "a key").unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
     let archive_path = create_backup(&fixture, backup_dir.path());

@@ -164,6 +164,7 @@ fn an_unwritable_history_blocks_nothing_and_is_written_later() {
 #[test]
 fn common_time_formats_are_accepted() {
     let fixture = ServerFixture::new();
+    assert!(fixture.start_server().stop().success());
     let period = |args: &[&str]| {
         let report = run_json_report(&fixture, args);
         ["since", "until"].map(|key| report[key].as_str().unwrap().to_owned())

@@ -21,7 +21,7 @@ const COMMANDS: [(&str, bool); 14] = [
     ("drain sin-1 --for-clients prefix:11.0.0.0/8 --reason test", false),
     ("drain sin --for-clients asn:64500 --reason test", false),
     ("reload", true),
-    ("rollback", false),
+    ("rollback --reason test", false),
 ];
 
 fn remove_times(text: &str) -> String {
