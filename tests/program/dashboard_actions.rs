@@ -153,6 +153,25 @@ fn clear_that_is_confirmed_twice_keeps_a_scheduled_window() {
 }
 
 #[test]
+fn clear_is_refused_if_someone_has_replaced_the_override() {
+    let fixture = fixture_with_tokens("");
+    let server = fixture.start_warm_server();
+    let fields_of = |page: &str| {
+        let shown = page.split("name=\"shown\" value=\"").nth(1).unwrap().split('"').next().unwrap();
+        format!("action=clear&target=sin&why=done&shown={shown}")
+    };
+
+    server.cli_stdout(&["drain", "sin", "--reason", "new disk"]);
+    let stale = fields_of(&fetch_form(&server, "clear", "sin").body);
+    server.cli_stdout(&["down", "sin", "--reason", "corrupt streams"]);
+    let refusal = submit_form(&server, &stale);
+    refusal.assert_page(409, &["nothing was cleared", "corrupt streams"]);
+    assert_eq!(fetch_status(&server)["overrides"][0]["verdict"], "down");
+
+    submit_form(&server, &fields_of(&refusal.body)).assert_page(200, &["override cleared"]);
+}
+
+#[test]
 fn prediction_uses_the_share_of_queries_once_there_are_enough() {
     let fixture = fixture_with_tokens("");
     let server = fixture.start_warm_server();

@@ -123,6 +123,7 @@ impl ServerStats {
         let mismatches = self.state.segment_mismatches(snapshot, now);
         let loads = self.state.load_reports();
         let reports = NodeReports::new(snapshot, &loads, now);
+        let major_clusters = snapshot.plan.find_major_clusters();
         let traffic = status::ClusterTraffic::measure_all(snapshot, &loads, now);
 
         let clusters =
@@ -173,6 +174,7 @@ impl ServerStats {
                         shed_to: shed_to.cloned().unwrap_or_default(),
                         returning: shed_share.unwrap_or_default().is_returning,
                         known: share.is_load_known,
+                        is_minor: !major_clusters.contains(&ClusterId(index as u16)),
                         reports_missing: is_balanced && reported_load.is_none(),
                         why: share.role.name().into(),
                     }),

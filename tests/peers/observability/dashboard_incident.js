@@ -69,7 +69,7 @@ async function testClear(page) {
 
   const dialog = page.getByRole("dialog"), reason = "see https://tickets.example.com/OPS-1234 and OPS-2027-0001-frankfurt";
   for (const [row, remaining] of [["second window", ["first window", "new disk"]], ["new disk", ["first window"]]]) {
-    await page.locator("#overrides tbody", { hasText: row }).getByRole("link", { name: "Clear" }).click();
+    await page.locator("#overrides tbody", { hasText: row }).getByRole("link", { name: row === "new disk" ? "Clear" : "Cancel window" }).click();
     await dialog.getByText(/This keeps the scheduled .*first window/).waitFor();
     await dialog.getByLabel("Reason").fill(reason);
     await dialog.locator("[type=password]").fill("guessed");

@@ -104,6 +104,25 @@ async function testLateClear(url, page) {
   assert.deepEqual(JSON.parse(cli("ns3", "overrides", "--format", "json")).map(({ why }) => why), ["window"]);
 }
 
+// Clear predicts a plausible load, and does not end the override that a colleague has set since the dialog opened.
+async function testReplacedOverride(url, page) {
+  cli("ns3", "drain", "jkt", "--reason", "new disk");
+  await page.goto(url);
+  await page.locator("#cluster-jkt").getByRole("link", { name: "Clear" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("Projected load").waitFor();
+  const projected = await dialog.locator("tbody td:last-child").allTextContents();
+  assert.ok(projected.every((text) => Number.parseFloat(text) < 100), String(projected));
+
+  cli("ns3", "down", "jkt", "--reason", "corrupt streams");
+  await dialog.getByLabel("Reason").fill("done");
+  await dialog.locator("[type=password]").fill(TOKENS.operate);
+  await page.keyboard.press("Enter");
+  await dialog.getByText(/nothing was cleared/).waitFor();
+  await page.keyboard.press("Escape");
+  assert.match(cli("ns3", "clear", "jkt"), /override cleared/);
+}
+
 // The member whose dashboard is open is the odd one. Another member then stops.
 async function testOddMember(page, servers) {
   writeZones("ns3", "192.0.2.19");
@@ -112,6 +131,10 @@ async function testOddMember(page, servers) {
   assert.deepEqual(await page.locator("#fleet tbody", { hasText: "different configuration" }).locator("th").allTextContents(), ["ns3"]);
   servers[1].kill("SIGKILL");
   await page.locator("#totals").getByText("ns2: unreachable").waitFor();
+
+  // Neither of the two that remain is a majority.
+  await page.locator("#totals").getByText(/ns1: .*different configuration/).waitFor();
+  await page.locator("#totals").getByText(/ns3: .*different configuration/).waitFor();
 }
 
 // A token that is no longer valid is not a lost connection, and a tab notices a lost server without its timer.
@@ -138,6 +161,7 @@ runTest(async () => {
     await testSurge(browser, url, page);
     assert.deepEqual(errors, []);
     await testLateClear(url, page);
+    await testReplacedOverride(url, page);
     await testOddMember(page, servers);
     await testLostContact(page, servers);
   } finally {

@@ -284,12 +284,15 @@ fn cluster_that_sheds_or_has_an_overloaded_node_needs_attention() {
         cluster("jkt", "up", 1.5, 0.0),
         cluster("sgn", "up", 0.9, 0.5),
         cluster("sin", "up", 1.0, 0.98),
+        cluster("syd", "up", 0.9, 0.05),
     ] });
-    status["clusters"][3]["load"]["returning"] = true.into();
+    for index in [3, 5] {
+        status["clusters"][index]["load"]["returning"] = true.into();
+    }
     status["clusters"][4]["targets"][1]["override"] = json!({ "verdict": "drain", "why": "disk" });
 
     for query in ["state=overloaded", "state=problems"] {
-        assert_eq!(listed(&render(&status, query), "cluster"), ["bkk", "jkt", "sin"], "{query}");
+        assert_eq!(listed(&render(&status, query), "cluster"), ["bkk", "jkt", "sgn", "sin"], "{query}");
     }
 }
 

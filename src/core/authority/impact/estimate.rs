@@ -116,9 +116,26 @@ pub fn estimate_failover(before: &Snapshot, after: &Snapshot) -> FailoverEstimat
 
     let total: f64 = moves.values().sum();
     let to_estimate = |(cluster, (clients, added_load)): (ClusterId, (f64, Option<f64>))| {
-        let utilization = load(cluster)
-            .zip(added_load)
-            .map(|(load, added_load)| (load.peak_load() + added_load) / load.capacity);
+        let utilization = load(cluster).zip(added_load).and_then(|(load, added_load)| {
+            let definition = plan.inventory.cluster(cluster);
+            let [old_weight, new_weight] =
+                [before, after].map(|snapshot| weight_in_rotation(definition, &snapshot.pools[cluster]));
+            if new_weight <= old_weight {
+                return Some((load.peak_load() + added_load) / load.capacity);
+            }
+
+            // Reports have shown what the returning clients need, which their address space only suggests.
+            let demand = if load.confirmed_demand > 0.0 {
+                load.confirmed_demand
+            } else {
+                load.peak_load() + added_load
+            };
+            let total_weight: u32 = definition.nodes.iter().map(|node| node.weight).sum();
+            Some(
+                demand * f64::from(total_weight)
+                    / (definition.total_capacity()? as f64 * f64::from(new_weight)),
+            )
+        });
         ClusterEstimate { cluster, share: clients / total, utilization }
     };
     let mut takeovers: Vec<ClusterEstimate> =

@@ -155,3 +155,16 @@ fn new_group(
 fn find_index(sorted_keys: &[GroupKey], key: GroupKey) -> Option<u16> {
     u16::try_from(sorted_keys.binary_search(&key).ok()?).ok()
 }
+
+impl Plan {
+    /// Returns the clusters of the services whose `demand` is not negligible beside the highest one.
+    pub fn find_major_clusters(&self) -> BTreeSet<ClusterId> {
+        let routes = || self.routes.iter().filter(|route| route.is_steering());
+        let demand = |route: &ServiceRoute| self.service(route.service).demand;
+        let limit = MINOR_DEMAND_RATIO * routes().map(demand).fold(0.0, f64::max);
+
+        let maps: BTreeSet<u16> =
+            routes().filter(|route| demand(route) > limit).map(|route| route.map).collect();
+        maps.into_iter().flat_map(|map| self.map(map).candidates.iter().copied()).collect()
+    }
+}

@@ -288,8 +288,13 @@ impl LocalMember {
                 _ => ROLLOUT_GRACE_PERIOD + 2 * self.settings.fetch_interval,
             };
             if age >= grace_period {
+                let has_majority =
+                    outliers.len() <= self.peers.iter().filter(|(_, peer)| peer.is_alive(now)).count();
                 let names = format_list(&Vec::from_iter(outliers), "and");
-                let summary = format!("the {subject} on {names} differs from the rest of the fleet");
+                let summary = match has_majority {
+                    true => format!("the {subject} on {names} differs from the rest of the fleet"),
+                    false => format!("the {subject} differs between {names}"),
+                };
                 report(AlertKind::FleetDiffers, (AlertLabel::Difference, aspect.into()), age, summary);
             }
         }
@@ -356,7 +361,7 @@ impl LocalMember {
         Some((stale.into_iter().map(|(name, _)| name).collect(), longest))
     }
 
-    /// Returns the reachable members whose value differs from the most common one.
+    /// Returns the reachable members whose value differs from the most common one, or all if none is.
     fn find_outliers(&self, extract: ComparedValue, now: Instant) -> Vec<Arc<str>> {
         let alive = self
             .peers
@@ -370,6 +375,7 @@ impl LocalMember {
         groups.remove("");
         let mut groups: Vec<Vec<Arc<str>>> = groups.into_values().collect();
         groups.sort_by_key(|names| Reverse(names.len()));
-        groups.into_iter().skip(1).flatten().collect()
+        let is_tied = groups.len() > 1 && groups[0].len() == groups[1].len();
+        groups.into_iter().skip(usize::from(!is_tied)).flatten().collect()
     }
 }

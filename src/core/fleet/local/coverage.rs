@@ -75,6 +75,10 @@ impl LocalMember {
 
     /// Covers only configured nodes, because the others may leave while they drain.
     pub(super) fn is_ineffective_on(&self, peer: &FleetMember, runtime: &RuntimeOverride) -> bool {
+        if runtime.target.is_market() {
+            return peer.ignores_market_drains();
+        }
+
         let clocks: Vec<u64> = parse_value(peer, INEFFECTIVE_KEY).unwrap_or_default();
         runtime.stamp.as_ref().is_some_and(|stamp| clocks.contains(&stamp.clock))
             && self.commands.plan.as_ref().is_some_and(|plan| has_configured_node(runtime, &plan.inventory))

@@ -191,10 +191,14 @@ impl ExplainedNode {
 
     /// Returns a phrase such as `down for 12s`.
     pub fn format_status(&self) -> String {
+        self.format_status_with(|seconds| format!("{seconds}s"))
+    }
+
+    pub fn format_status_with(&self, format_seconds: fn(u64) -> String) -> String {
         if self.is_up_after_failure() {
             return self.display_verdict().to_owned();
         }
-        format!("{} for {}s", self.display_verdict(), self.age_s)
+        format!("{} for {}", self.display_verdict(), format_seconds(self.age_s))
     }
 
     /// Returns an empty string if `cause` is empty.

@@ -103,6 +103,9 @@ pub struct ClusterLoadStatus {
     pub known: bool,
     /// Whether the cluster has nodes in rotation, but none of them has a current load report.
     pub reports_missing: bool,
+    /// Whether only services with little `demand` use the cluster. They do not fill it, whatever is estimated.
+    #[serde(skip)]
+    pub is_minor: bool,
     /// The cluster's role in balancing: `own`, `takes`, `sheds`, `short` or `down`.
     pub why: StatusKeyword,
 }

@@ -77,7 +77,8 @@ fn is_drainable(state: DisplayState) -> bool {
 /// Renders nothing if no token may make changes.
 pub(super) fn render_override_actions(data: &DashboardData, entry: &OverrideStatus) -> Html {
     let start = entry.begins.as_deref().unwrap_or("now");
-    html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, "Clear", &entry.target, Some(start))) } }
+    let label = if entry.begins_in_s.is_some() { "Cancel window" } else { "Clear" };
+    html! { @if data.has_operate_token { (render_link(OverrideAction::Clear, label, &entry.target, Some(start))) } }
 }
 
 fn render_target_actions(

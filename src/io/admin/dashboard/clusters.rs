@@ -7,8 +7,8 @@ use maud::{Html, html};
 use super::format::{format_count, format_number, render_message};
 use super::health::{ClusterUtilization, HealthBadge, HealthCategory, describe_overload};
 use super::list::{
-    ListPage, OptionalColumn, SearchTerms, matches_state, render_filter_buttons, render_search_field,
-    render_select, render_state_select,
+    ATTENTION_FILTER, ListPage, OptionalColumn, SearchTerms, matches_state, render_filter_buttons,
+    render_search_field, render_select, render_state_select,
 };
 use super::nodes::NodeRow;
 use super::traffic::{
@@ -16,6 +16,7 @@ use super::traffic::{
     render_share, render_shed_destinations, render_traffic,
 };
 use super::{DashboardData, DashboardParams, actions, graphs, map, render_heading};
+use steerdns_core::observability::alert::condition::AlertLabel;
 use steerdns_core::observability::alert::display_state::DisplayState;
 use steerdns_core::observability::status::{ClusterStatus, ServerStatus};
 use steerdns_core::topology::geo::cities::all_cities;
@@ -94,12 +95,18 @@ impl<'s> ClusterRow<'s> {
         self.fullest_part().map_or(0.0, |(_, load)| load.fraction())
     }
 
-    /// Returns whether any part passes the search and filters, and sets `found_nodes`.
-    fn apply_filters(&mut self, search: &SearchTerms, params: &DashboardParams) -> bool {
+    /// Returns whether any part passes the search and filters, and sets `found_nodes`. `alerted` has the clusters with an alert.
+    fn apply_filters(
+        &mut self,
+        search: &SearchTerms,
+        params: &DashboardParams,
+        alerted: &HashSet<&str>,
+    ) -> bool {
         let mut is_named = false;
         for &part in &self.parts {
             let has_state = matches_state(params, HealthBadge::from_cluster(part).category)
-                || matches_state(params, HealthCategory::Overloaded) && describe_overload(part).is_some();
+                || matches_state(params, HealthCategory::Overloaded) && describe_overload(part).is_some()
+                || params.get("state") == ATTENTION_FILTER && alerted.contains(&*part.cluster);
             let region = part.region.as_deref().unwrap_or_default();
             if !has_state || !["", region].contains(&params.get("region")) {
                 continue;
@@ -143,9 +150,12 @@ fn list_city_names(cluster: &ClusterStatus) -> Vec<&str> {
 }
 
 /// Applies the search, the filters and the order in the dashboard's URL.
-fn select_rows(rows: &mut Vec<ClusterRow>, params: &DashboardParams) {
+fn select_rows(rows: &mut Vec<ClusterRow>, status: &ServerStatus, params: &DashboardParams) {
+    let labels =
+        status.account.problems.iter().filter_map(|problem| problem.labels.get(AlertLabel::Cluster.name()));
+    let alerted: HashSet<&str> = labels.map(|cluster| &**cluster).collect();
     let search = SearchTerms::parse(params.get("q"));
-    rows.retain_mut(|row| row.apply_filters(&search, params));
+    rows.retain_mut(|row| row.apply_filters(&search, params, &alerted));
     rows.sort_by(|a, b| match params.get("sort") {
         "name" => a.name.cmp(b.name),
         "share" => b.usual_share().total_cmp(&a.usual_share()),
@@ -160,7 +170,7 @@ pub(super) fn render_clusters(data: &DashboardData) -> Html {
     let params = &data.params;
     let mut rows = ClusterRow::collect(status);
     let total = rows.len();
-    select_rows(&mut rows, params);
+    select_rows(&mut rows, status, params);
     let page = ListPage::new(&rows, params, "page", CLUSTERS_PER_PAGE);
     let names: BTreeSet<&str> =
         status.clusters.iter().filter_map(|cluster| cluster.region.as_deref()).collect();

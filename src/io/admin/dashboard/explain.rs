@@ -162,7 +162,7 @@ fn render_ranked_entries(entries: &[ExplainedCluster], explanation: &AnswerExpla
                     @if let Some(reason) = entry.skipped { br; span.small { "Skipped: " (reason) } }
                     @for node in select_notable_nodes(entry) {
                         br; span.small {
-                            (node.node) " " code { (node.address) } " " (node.format_status())
+                            (node.node) " " code { (node.address) } " " (node.format_status_with(format_duration))
                             @if !node.cause.is_empty() { ", " q { (render_message(&node.format_cause())) } }
                             @if let Some(remaining_secs) = node.held_down_s { ", flapping (hold-down ends in " (format_duration(remaining_secs)) ")" }
                             @if node.is_full { ", " (FULL_NODE_NOTICE) }

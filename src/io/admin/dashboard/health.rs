@@ -106,6 +106,9 @@ impl HealthBadge {
     }
 }
 
+/// A cluster that is taking its clients back counts as overloaded while this fraction of them is still away.
+const NOTABLE_SHED_SHARE: f64 = 0.1;
+
 /// Returns a label if the cluster or one of its nodes is above capacity, or would be without shedding.
 pub(super) fn describe_overload(cluster: &ClusterStatus) -> Option<&'static str> {
     if let Some(label) =
@@ -115,6 +118,9 @@ pub(super) fn describe_overload(cluster: &ClusterStatus) -> Option<&'static str>
     }
     if cluster.load.as_ref().is_some_and(|load| load.known && load.shed_share > 0.0 && !load.returning) {
         return Some("shedding load");
+    }
+    if cluster.load.as_ref().is_some_and(|load| load.known && load.shed_share >= NOTABLE_SHED_SHARE) {
+        return Some("recovering from overload");
     }
 
     let targets = cluster.targets.iter().filter(|target| target.load >= Some(OVERLOAD_UTILIZATION));
@@ -137,14 +143,14 @@ pub(super) enum ClusterUtilization {
 }
 
 impl ClusterUtilization {
-    /// Returns `None` if there is neither a report nor load balancing.
+    /// Returns `None` if there is neither a report nor a meaningful estimate.
     pub(super) fn from_cluster(cluster: &ClusterStatus) -> Option<ClusterUtilization> {
         let is_down = matches!(cluster.state, DisplayState::Down | DisplayState::Starting);
         if !is_down && let Some(fraction) = cluster.reported_load {
             return Some(ClusterUtilization::Reported(fraction));
         }
 
-        let load = cluster.load.as_ref()?;
+        let load = cluster.load.as_ref().filter(|load| load.known || !load.is_minor)?;
         Some(if is_down || load.capacity <= 0.0 {
             ClusterUtilization::NoCapacity
         } else if load.known {

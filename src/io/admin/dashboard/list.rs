@@ -6,27 +6,28 @@ use strum::VariantArray;
 use super::DashboardParams;
 use super::format::format_number;
 use super::health::HealthCategory;
+use steerdns_core::topology::geo::places::fold_text;
 
 /// The value of the `state` query parameter that selects everything that needs attention.
 pub(super) const ATTENTION_FILTER: &str = "problems";
 /// The maximum number of words in a search, each of which is compared with every node.
 const MAX_SEARCH_TERMS: usize = 8;
 
-/// The words of a search, in lowercase.
+/// The words of a search, in lowercase and without accents.
 pub(super) struct SearchTerms(Vec<String>);
 
 impl SearchTerms {
     pub(super) fn parse(text: &str) -> SearchTerms {
-        SearchTerms(text.split_whitespace().take(MAX_SEARCH_TERMS).map(str::to_lowercase).collect())
+        SearchTerms(text.split_whitespace().take(MAX_SEARCH_TERMS).map(fold_text).collect())
     }
 
-    /// Returns whether each word of the search occurs in one of `fields`, ignoring case. An empty search
+    /// Returns whether each word of the search occurs in one of `fields`, ignoring case and accents. An empty search
     /// matches everything.
     pub(super) fn matches<'f>(&self, fields: impl IntoIterator<Item = &'f str>) -> bool {
         if self.0.is_empty() {
             return true;
         }
-        let text = fields.into_iter().collect::<Vec<_>>().join(" ").to_lowercase();
+        let text = fold_text(&fields.into_iter().collect::<Vec<_>>().join(" "));
         self.0.iter().all(|term| text.contains(term.as_str()))
     }
 }

@@ -33,7 +33,9 @@ pub(super) fn render_totals(data: &DashboardData) -> Html {
         }
     };
 
-    let sites_in_rotation = sites.iter().filter(|site| site.count_machines().0 > 0).count();
+    let is_in_rotation =
+        |site: &&ClusterRow| site.badge.category != HealthCategory::Down && site.count_machines().0 > 0;
+    let sites_in_rotation = sites.iter().filter(is_in_rotation).count();
     let (nodes_in_rotation, nodes) = count_machines(status.clusters.iter());
     let window = status.recent_queries;
 

@@ -25,7 +25,7 @@ use crate::admin::dashboard::CSP;
 use crate::admin::dashboard::actions::ACTION_PATH;
 use crate::admin::dashboard::actions::effect::describe_overloaded_destinations;
 use crate::admin::dashboard::actions::form::{
-    ActionForm, ActionResult, render_form_page, render_notice_page, render_result_page,
+    ActionForm, ActionResult, NO_OVERRIDE, render_form_page, render_notice_page, render_result_page,
 };
 use crate::admin::error::AdminErrorKind;
 use crate::admin::override_preview::{OverrideAction, OverridePreview};
@@ -79,12 +79,12 @@ async fn get_action(
         });
     }
     // A link selects only the action and the target. It cannot fill in the reason or the confirmation.
-    let form = parse_subject(query.as_deref())?;
+    let mut form = parse_subject(query.as_deref())?;
     if !backend.authenticator().has_operate_token() {
         let hint = "To make changes here, add a token with `role = \"operate\"` under `[admin.token]`.";
         return Ok(html_response(StatusCode::FORBIDDEN, render_notice_page("Read-only dashboard", hint)));
     }
-    Ok(match state.predict_effect(backend, &form).await {
+    Ok(match state.predict_effect(backend, &mut form).await {
         Ok(preview) => html_response(StatusCode::OK, render_form_page(&form, &preview, None)),
         Err(error) => error_response(&form, &error),
     })
@@ -105,9 +105,10 @@ async fn post_action(
         reason: field("why"),
         duration: field("for"),
         is_confirmed: field("yes") == "true",
+        shown_override: field("shown"),
         ..parse_subject(Some(&body))?
     };
-    let rejection = match submit_form(origin, &backend, &mut form, &field("token")).await {
+    let rejection = match submit_form(origin, &backend, &state, &mut form, &field("token")).await {
         Ok(result) => {
             let location = format!("{ACTION_PATH}?result={}", state.store_result(result));
             return Ok(Redirect::to(&location).into_response());
@@ -126,7 +127,7 @@ async fn post_action(
     }
 
     let preview = match is_authorized || access.is_ok() {
-        true => state.predict_effect(backend, &form).await.ok(),
+        true => state.predict_effect(backend, &mut form).await.ok(),
         false => None,
     };
     let Some(preview) = preview else { return Ok(error_response(&form, &error)) };
@@ -142,6 +143,7 @@ async fn post_action(
 async fn submit_form(
     origin: SameOriginForm,
     backend: &SharedBackend,
+    state: &ActionState,
     form: &mut ActionForm,
     token: &str,
 ) -> Result<ActionResult, FormRejection> {
@@ -158,6 +160,10 @@ async fn submit_form(
         let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the reason must not contain the token");
         return Err(FormRejection { error, is_authorized: true, needs_confirmation: false });
     }
+    if let Err(error) = state.require_shown_override(Arc::clone(backend), form).await {
+        return Err(FormRejection { error, is_authorized: true, needs_confirmation: false });
+    }
+
     let (outcome, is_saved) =
         match execute_override_with_reason(operator, Arc::clone(backend), to_api_params(form)).await {
             Ok(ChangeResponse::Outcome(response)) => (response.outcome, true),
@@ -210,6 +216,7 @@ fn parse_subject(encoded: Option<&str>) -> Result<ActionForm, ApiError> {
         reason: String::new(),
         duration: String::new(),
         is_confirmed: false,
+        shown_override: String::new(),
     })
 }
 
@@ -235,21 +242,48 @@ fn html_response(status: StatusCode, page: Html) -> Response {
 }
 
 impl ActionState {
+    /// Also notes in `form` which override the prediction is about, unless it already has one.
     async fn predict_effect(
         &self,
         backend: SharedBackend,
-        form: &ActionForm,
+        form: &mut ActionForm,
     ) -> Result<OverridePreview, ApiError> {
-        let action = form.action;
-        let target = form.target.clone();
-        let start = form.start.clone();
+        let subject = form.clone();
         let prediction = run_with_permit(&self.permits, move || {
-            let mut preview = backend.preview_override(action, &target, &start)?;
-            let warnings = describe_overloaded_destinations(&preview.moves, &backend.status().clusters);
-            preview.warnings.extend(warnings);
-            Ok(preview)
+            let status = backend.status();
+            let mut preview = backend.preview_override(subject.action, &subject.target, &subject.start)?;
+            preview.warnings.extend(describe_overloaded_destinations(&preview.moves, &status.clusters));
+            Ok((preview, subject.identify_override(&status.overrides)))
         });
-        prediction.await
+
+        let (preview, current) = prediction.await?;
+        if form.shown_override.is_empty() {
+            form.shown_override = current;
+        }
+        Ok(preview)
+    }
+
+    /// Fails if someone has set another override since the form of a clear was opened.
+    async fn require_shown_override(
+        &self,
+        backend: SharedBackend,
+        form: &mut ActionForm,
+    ) -> Result<(), ApiError> {
+        if form.action != OverrideAction::Clear || form.shown_override.is_empty() {
+            return Ok(());
+        }
+
+        let overrides = run_with_permit(&self.permits, move || Ok(backend.status().overrides)).await?;
+        let current = form.identify_override(&overrides);
+        if current == NO_OVERRIDE || current == form.shown_override {
+            return Ok(());
+        }
+
+        form.shown_override = current;
+        Err(ApiError::new(
+            StatusCode::CONFLICT,
+            "someone has set another override in the meantime; nothing was cleared",
+        ))
     }
 
     /// Discards the oldest result if necessary. The returned ID is based on the time, so that a link from

@@ -19,7 +19,7 @@ use super::cities::{self, DataCenterCity};
 
 pub use self::city_names::find_city_in;
 pub(super) use self::city_names::subdivisions_of;
-pub use self::words::split_into_words;
+pub use self::words::{fold_text, split_into_words};
 
 /// Longer text is not searched, because the search takes quadratic time.
 const WORDS_MAX: usize = 12;

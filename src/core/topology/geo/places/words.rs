@@ -5,9 +5,16 @@ use std::ops::Range;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
-/// Splits `text` into lowercase words of letters and digits. Removes accents and apostrophes, and converts
-/// full-width characters to ASCII. Letters of other scripts are retained.
+/// Splits `text` into [folded](fold_text) words of letters and digits.
 pub fn split_into_words(text: &str) -> Vec<String> {
+    let folded = fold_text(text);
+    let words = folded.split(|letter: char| !letter.is_alphanumeric());
+    words.filter(|word| !word.is_empty()).map(String::from).collect()
+}
+
+/// Converts to lowercase, removes accents and apostrophes, and converts full-width characters to ASCII. Letters of other
+/// scripts are retained.
+pub fn fold_text(text: &str) -> String {
     let mut folded = String::new();
     for letter in text.nfkd().flat_map(char::to_lowercase).filter(|letter| !is_combining_mark(*letter)) {
         // Unicode has no decomposition for these letters.
@@ -25,8 +32,7 @@ pub fn split_into_words(text: &str) -> Vec<String> {
             other => folded.push(other),
         }
     }
-    let words = folded.split(|letter: char| !letter.is_alphanumeric());
-    words.filter(|word| !word.is_empty()).map(String::from).collect()
+    folded
 }
 
 /// Splits `words` further, wherever digits, ASCII letters and other letters meet: `fra1b` becomes `fra`, `1`

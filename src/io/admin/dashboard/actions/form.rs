@@ -7,7 +7,9 @@ use super::effect::render_effect;
 use crate::admin::dashboard::format::{format_count, render_message};
 use crate::admin::dashboard::render_shell;
 use crate::admin::override_preview::{OverrideAction, OverridePreview};
+use steerdns_core::dns::wire::digest::stable_digest;
 use steerdns_core::health::overrides::MAX_TEXT_CHARS;
+use steerdns_core::observability::status::OverrideStatus;
 
 /// The durations offered for a drain, in configuration file syntax and in words.
 const DURATIONS: [(&str, &str); 9] = [
@@ -24,7 +26,7 @@ const DURATIONS: [(&str, &str); 9] = [
 
 /// The contents of the confirmation form. The token is deliberately not part of it, so that it cannot be
 /// rendered or logged.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ActionForm {
     pub(crate) action: OverrideAction,
     /// The node selector, such as `sin/sin-1`.
@@ -37,6 +39,28 @@ pub(crate) struct ActionForm {
     pub(crate) duration: String,
     /// Whether the operator accepts that a service loses its last healthy node.
     pub(crate) is_confirmed: bool,
+    /// What [`ActionForm::identify_override`] returned when the form was opened, or else empty.
+    pub(crate) shown_override: String,
+}
+
+pub(crate) const NO_OVERRIDE: &str = "none";
+
+impl ActionForm {
+    /// Returns a digest of the overrides that a clear would end, or [`NO_OVERRIDE`].
+    pub(crate) fn identify_override(&self, overrides: &[OverrideStatus]) -> String {
+        let is_selected = |entry: &&OverrideStatus| match self.start.as_str() {
+            "" => entry.begins_in_s.is_none(),
+            start => entry.begins.as_deref().unwrap_or("now") == start,
+        };
+        let selected = overrides.iter().filter(|entry| entry.target == self.target).filter(is_selected);
+        let fields: Vec<&str> =
+            selected.flat_map(|entry| [&*entry.verdict, &*entry.who, &*entry.why]).collect();
+        if fields.is_empty() {
+            NO_OVERRIDE.into()
+        } else {
+            format!("{:x}", stable_digest(fields.iter().map(|field| field.as_bytes())))
+        }
+    }
 }
 
 /// A drain or a clear that is in effect.
@@ -54,7 +78,12 @@ pub(crate) struct ActionResult {
 /// `error` says why the previous submission was rejected.
 pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, error: Option<&str>) -> Html {
     let is_drain = form.action == OverrideAction::Drain;
-    let title = format!("{} {}", if is_drain { "Drain" } else { "Clear" }, form.target);
+    let verb = match form.action {
+        OverrideAction::Drain => "Drain",
+        OverrideAction::Clear if form.start.is_empty() && form.shown_override == NO_OVERRIDE => "Fail back",
+        OverrideAction::Clear => "Clear",
+    };
+    let title = format!("{verb} {}", form.target);
     let scope = if preview.is_fleet_wide { "all nameservers in the fleet" } else { "this nameserver" };
 
     let content = html! {
@@ -64,6 +93,7 @@ pub(crate) fn render_form_page(form: &ActionForm, preview: &OverridePreview, err
             input type="hidden" name="action" value=(form.action.keyword());
             input type="hidden" name="target" value=(form.target);
             @if !form.start.is_empty() { input type="hidden" name="at" value=(form.start); }
+            @if !is_drain { input type="hidden" name="shown" value=(form.shown_override); }
             @if let Some(error) = error { p #action-error .refused role="alert" { "Error: " (render_message(error)) } }
             label.reason {
                 "Reason"
