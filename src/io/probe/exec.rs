@@ -106,9 +106,10 @@ pub(super) async fn probe_exec(
         }
         local => local,
     })?;
+    let has_stderr = !output.stderr.trim_ascii().is_empty();
     let output = String::from_utf8_lossy(&output.stdout);
     let summary = stdout_line.split('|').next().unwrap_or_default().trim();
-    let is_plugin = is_plugin_result(status, &output, check);
+    let is_plugin = is_plugin_result(status, &output, has_stderr, check);
     let result = evaluate_exit_status(status, &join_with_stderr(summary, &stderr_line), is_plugin, check);
     if result.is_ok() {
         let is_warning = is_plugin && status.code() == Some(1);
@@ -131,14 +132,15 @@ fn redact_output(output: &[u8], spec: &ProbeSpec, check: &ExecCheck) -> String {
 }
 
 /// Returns whether `status` has its meaning in the Monitoring Plugins Development Guidelines. Ordinary programs fail with
-/// status 1, and init scripts with 3, so these are WARNING and UNKNOWN only if `stdout` looks like a plugin's.
-fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool {
+/// status 1, and init scripts with 3, so these are WARNING and UNKNOWN only if `stdout` looks like a plugin's. A
+/// script that cannot check explains that, at least on standard error.
+fn is_plugin_result(status: ExitStatus, stdout: &str, has_stderr: bool, check: &ExecCheck) -> bool {
     match status.code() {
         _ if !check.expected_statuses.is_empty() => false,
         Some(0 | 2) => true,
         Some(1) => is_plugin_output(stdout, &["warn", "warning", "state_warning"]),
         Some(3) => {
-            stdout.trim().is_empty()
+            stdout.trim().is_empty() && has_stderr
                 || is_plugin_error(stdout)
                 || is_plugin_output(stdout, &["unknown", "state_unknown"])
         }
@@ -148,7 +150,7 @@ fn is_plugin_result(status: ExitStatus, stdout: &str, check: &ExecCheck) -> bool
 
 /// Returns whether a standard plugin or NRPE could not run. Their messages for that lack the word UNKNOWN.
 fn is_plugin_error(stdout: &str) -> bool {
-    let prefixes = ["check_", "Usage:", "NRPE:", "Remote command execution failed"];
+    let prefixes = ["check_", "Usage:", "NRPE:"];
     stdout.lines().any(|line| prefixes.iter().any(|prefix| line.starts_with(prefix)))
 }
 
@@ -297,7 +299,7 @@ mod tests {
 
     fn evaluate(wait_status: i32, stdout: &str, check: &ExecCheck) -> Result<(), ProbeError> {
         let status = ExitStatus::from_raw(wait_status);
-        evaluate_exit_status(status, stdout, is_plugin_result(status, stdout, check), check)
+        evaluate_exit_status(status, stdout, is_plugin_result(status, stdout, false, check), check)
     }
 
     fn evaluate_to_string(wait_status: i32, stdout: &str) -> String {
@@ -317,8 +319,9 @@ mod tests {
     fn missing_route_fails_no_node_unless_the_command_needs_none() {
         let state = ExecState::default();
         let run = |code: i32, check: ExecCheck| {
-            let is_plugin = is_plugin_result(ExitStatus::from_raw(code << 8), "", &check);
-            state.apply_missing_route(evaluate(code << 8, "", &check), is_plugin)
+            let output = if code == 3 { "UNKNOWN" } else { "" };
+            let is_plugin = is_plugin_result(ExitStatus::from_raw(code << 8), output, false, &check);
+            state.apply_missing_route(evaluate(code << 8, output, &check), is_plugin)
         };
         assert!(matches!(run(7, check(false, &[0])), Err(ProbeError::NoRoute(_))));
         assert!(matches!(run(7, check(false, &[])), Err(ProbeError::NoRoute(_))));
@@ -372,10 +375,8 @@ mod tests {
     }
 
     #[test]
-    fn status_3_fails_unless_it_is_silent_or_from_a_plugin() {
-        for output in
-            ["", " \n", "HTTP UNKNOWN - no key", "Unknown: no key", "[UNKNOWN] no key", "no key | load=U"]
-        {
+    fn status_3_fails_unless_it_is_from_a_plugin() {
+        for output in ["HTTP UNKNOWN - no key", "Unknown: no key", "[UNKNOWN] no key", "no key | load=U"] {
             assert!(evaluate_to_string(3 << 8, output).starts_with("local: "), "{output}");
         }
         for output in
@@ -383,7 +384,14 @@ mod tests {
         {
             assert!(evaluate_to_string(3 << 8, output).starts_with("local: "), "{output}");
         }
-        for output in ["inactive", "failed", "nginx is not running", r#"{"state": "unknown"}"#] {
+        assert!(evaluate_to_string(3 << 8, "").starts_with("command: exited with status 3"));
+        for output in [
+            "Remote command execution failed: no route",
+            "inactive",
+            "failed",
+            "nginx is not running",
+            r#"{"state": "unknown"}"#,
+        ] {
             assert_eq!(
                 evaluate_to_string(3 << 8, output),
                 format!("command: exited with status 3: {output}")

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! valid configuration -> serve it
-//! errors, an emptied file, a zone that goes unsigned too early, or unconfirmed removals
+//! errors, an emptied file, a zone that goes unsigned too early, unconfirmed removals, or a newly failed expectation
 //!     -> the last good configuration, copied to the state directory; the ReloadRefused alert fires
 //!     -> if that does not load either (e.g. after an upgrade): the newest git commit -> earlier good commits
 //! ```
@@ -88,6 +88,11 @@ pub fn load_initial_config(config_path: &Path, loader: &ConfigLoadFn) -> Result<
             match find_unconfirmed_removals(&loaded) {
                 _ if !unsigned.is_empty() => (unsigned, None, Some(loaded)),
                 Some((errors, pending_removals)) => (errors, Some(pending_removals), Some(loaded)),
+                None if !loaded.expectations.failures.is_empty()
+                    && does_last_good_meet_expectations(config_path) =>
+                {
+                    (loaded.expectations.failures.clone(), None, Some(loaded))
+                }
                 None => return InitialConfig::from_load(TrackedLoad { result: Ok(loaded), ..load_result }),
             }
         }
@@ -210,6 +215,12 @@ fn reject_emptied_files(config_path: &Path, loaded: LoadedConfig) -> Result<Load
     // Most starts find no empty file and do not need to read the saved copy.
     let last = LazyCell::new(|| last_good::find_last_good(config_path).ok().flatten());
     loaded.reject_emptied_files(|path| last.as_ref().is_some_and(|last| last.has_content(path)))
+}
+
+/// It may not, after an upgrade or an update of the GeoIP data. The files on disk are then no worse.
+fn does_last_good_meet_expectations(config_path: &Path) -> bool {
+    let Ok(Some(found)) = last_good::find_last_good(config_path) else { return false };
+    found.load().is_ok_and(|loaded| loaded.expectations.failures.is_empty())
 }
 
 /// Returns `None` unless the copy exists and is still valid. `reason` is logged to explain why the files on

@@ -459,11 +459,13 @@ fn rejection_error(message: String, diagnostics: &[Diagnostic]) -> ReloadError {
     ReloadError { error, first_error, other_errors: others.len() }
 }
 
-/// Logs and counts the rejection, and adds it to the event stream. Returns the rendered `diagnostics` as the
-/// reply.
+/// Logs and counts the rejection, and adds it to the event stream. Returns the errors as the reply. It omits
+/// warnings, because the history takes the first line for the reason.
 fn report_rejected(diagnostics: &[Diagnostic], stats: &ServerStats) -> String {
     stats.metrics.record_reload(false, Instant::now());
-    let reply = render::render_diagnostics(diagnostics, render::DiagnosticFormat::Short);
+    let errors: Vec<Diagnostic> =
+        diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error).cloned().collect();
+    let reply = render::render_diagnostics(&errors, render::DiagnosticFormat::Short);
     let occasion = RejectionOccasion::Reload { diagnostics: reply.trim_end().into() };
     stats.events().publish(unix_now(), &EventPayload::Rejected { commit: None, occasion });
     reply

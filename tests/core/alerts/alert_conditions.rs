@@ -559,3 +559,32 @@ fn short_override_gets_no_advance_warning_and_renewal_clears_expiry() {
     sim.apply_override("clear", "sin", None).unwrap();
     assert_eq!(current_expiry_conditions(&sim), []);
 }
+
+#[test]
+fn site_pages_if_failures_leave_it_under_half_of_its_weight() {
+    let nodes: String = (0..10)
+        .map(|number| format!("node.n{number} = ['203.0.113.1{number}', '2001:db8:3::{number}']\n"))
+        .collect();
+    for (keys, failed, drained, is_paged) in [
+        ("", 1, 0, false),
+        ("", 5, 0, false),
+        ("", 8, 0, true),
+        ("", 1, 7, false),
+        ("min_nodes = '5%'", 8, 0, false),
+    ] {
+        let clusters = format!("{CLUSTERS}[cluster.iad]\nplace = 'iad'\ncheck = 'edge'\n{keys}\n{nodes}");
+        let selectors: Vec<String> = (0..10).map(|number| format!("iad/n{number}")).collect();
+        let mut sim = start_sim(&clusters, &Vec::from_iter(selectors[..failed].iter().map(String::as_str)));
+        for selector in &selectors[failed..failed + drained] {
+            sim.apply_override("drain", selector, None).unwrap();
+        }
+
+        let conditions = active_conditions(&sim);
+        let page = conditions.iter().find(|condition| condition.identity.kind == AlertKind::ClusterShort);
+        assert_eq!(page.is_some(), is_paged, "{keys} with {failed} failed and {drained} drained");
+        assert!(
+            page.is_none_or(|page| page.summary.contains("all of its clients go to 2 of 10 nodes")),
+            "{page:?}"
+        );
+    }
+}

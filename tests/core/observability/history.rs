@@ -591,6 +591,56 @@ fn records_of_an_isolated_server_count_only_if_there_are_no_better_ones() {
 }
 
 #[test]
+fn total_outage_that_only_one_server_saw_is_its_own_problem() {
+    let log = |name: &str, clusters: &[&str]| {
+        let mut entries = vec![(0, event_json("start"))];
+        for (at_secs, share) in [(12, 0.5), (25, 0.0)] {
+            entries.push((at_secs, event_json("alive")));
+            entries.extend(clusters.iter().map(|cluster| {
+                let mut shift = move_json((cluster, cluster), 12, at_secs, share);
+                shift["gets"] = json!("dead nodes");
+                (at_secs, shift)
+            }));
+        }
+        entries.extend((!clusters.is_empty()).then(|| (25, outage_json(10, 2, Some(25)))));
+        entries.push((40, event_json("alive")));
+        server_log(name, &entries)
+    };
+
+    let all = ["sin", "fra"];
+    for (own, other, failed_nodes) in
+        [(&all[..], &[][..], 0), (&all, &all, 1), (&all, &["sin"], 1), (&["sin"], &[], 1)]
+    {
+        let report = IncidentReport::from_logs(&[log("ns1", own), log("ns2", other)], &[], period(0, 40));
+        assert_eq!(
+            (report.summary.nodes, report.isolations.len()),
+            (failed_nodes, 1 - failed_nodes),
+            "{own:?} {other:?}"
+        );
+    }
+}
+
+#[test]
+fn summary_counts_repeated_outages_and_omits_the_moves_of_the_first_start() {
+    let startup = |at_secs, share| {
+        let mut shift = move_json(("sin", "fra"), 0, at_secs, share);
+        shift["why"] = json!("slow-start");
+        (at_secs, shift)
+    };
+    let mut entries = vec![(0, event_json("start")), startup(0, 0.88), startup(5, 0.0)];
+    for since in [10, 65] {
+        entries.push((since, move_json(("sin", "fra"), since, since, 0.03)));
+        entries.push((since + 15, outage_json(since, 0, Some(since + 15))));
+        entries.push((since + 15, move_json(("sin", "fra"), since, since + 15, 0.0)));
+    }
+
+    let report = IncidentReport::from_logs(&[server_log("ns1", &entries)], &[], period(0, 80));
+    assert!((report.summary.traffic.peak_share - 0.03).abs() < 1e-6, "{:?}", report.summary);
+    let markdown = build_report_document(&report, 0).to_markdown();
+    assert!(markdown.contains("Nodes were down twice, for 30.0 s in all."), "{markdown}");
+}
+
+#[test]
 fn each_alert_has_one_row_with_its_notifications_and_its_end() {
     let alert = |name: &str, event: &str, summary: &str| json!({ "kind": "alert", "alert": name, "event": event, "summary": summary });
     let notify = |receiver: &str, outcome: &str, alert: &Value| {

@@ -103,7 +103,7 @@ fn one_notification_names_exactly_what_failed() {
         ("sin-ingest", "sin-ingest", "cluster sin-ingest is down for IPv4: 0/2 nodes healthy"),
         ("fra-edge/fra-1 fra-ingest/fra-1", "fra", "fra: 1 of 4 nodes down"),
         ("fra-ingest/fra-1", "fra-ingest", "node fra-1 (203.0.113.11) in cluster fra-ingest is down"),
-        ("fra-ingest/fra-1 fra-ingest/fra-2", "fra-ingest", "fra-ingest: 2 of 3 nodes down"),
+        ("fra-ingest/fra-1 fra-ingest/fra-2", "fra-ingest", "cluster fra-ingest has too few healthy nodes"),
         (
             "sin-edge sin-ingest jkt-edge jkt-ingest",
             "asia",

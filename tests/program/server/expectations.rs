@@ -10,7 +10,7 @@ const VIOLATING_RULE: &str =
     "[[policy.everywhere.rule]]\nfrom = { country = [\"SG\"] }\nprefer = [\"fra\"]\n";
 
 #[test]
-fn a_violated_expectation_rejects_a_reload_but_only_alerts_at_startup() {
+fn violated_expectation_rejects_a_reload_and_a_restart_unless_nothing_better_is_saved() {
     let fixture = ServerFixture::new();
     fixture.write_file("zones/live.example.com.expect.toml", EXPECTATION);
     let server = fixture.start_warm_server();
@@ -25,8 +25,16 @@ fn a_violated_expectation_rejects_a_reload_but_only_alerts_at_startup() {
     );
     assert!(message.contains("expected `sin`, but ") && message.contains(" gets `fra`\n"), "{message}");
     assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
+    let last_good = fixture.path("state/last-good.tar");
+    wait_until("the configuration is saved", || last_good.exists());
     drop(server);
 
+    let server = fixture.start_warm_server();
+    assert_eq!(resolve_play(&server, SINGAPORE), ["192.0.2.11", "192.0.2.12"]);
+    wait_until("an alert is raised", || server.admin_get("/status").contains("ReloadRefused"));
+    drop(server);
+
+    std::fs::remove_file(last_good).unwrap();
     let server = fixture.start_warm_server();
     assert_eq!(resolve_play(&server, SINGAPORE), ["203.0.113.11"]);
     assert!(server.log_messages().iter().any(|line| line.contains("fails its expectations")));

@@ -21,6 +21,8 @@ pub(super) enum Origin {
     Drill,
     /// An override, or an inventory that is scaled to zero.
     Planned,
+    /// Clusters that are entering rotation for the first time.
+    Startup,
     /// Load or path quality.
     Balancing,
     /// Anything that affects only services with `critical = false`.
@@ -191,21 +193,28 @@ impl<'r> RecordLinker<'r> {
             DisplacementReason::Override => Origin::Planned,
             DisplacementReason::Drill => Origin::Drill,
             DisplacementReason::Load | DisplacementReason::Quality => Origin::Balancing,
-            DisplacementReason::Down | DisplacementReason::Failing | DisplacementReason::Unprobed => {
-                Origin::Failure
-            }
+            DisplacementReason::Down | DisplacementReason::Failing => Origin::Failure,
             // Drained nodes can also leave a cluster below `min_nodes`.
             DisplacementReason::Short => match self.find_recent_failure(Origin::Failure, cluster, record) {
                 Some(_) => Origin::Failure,
                 None => Origin::Planned,
             },
             // These follow whatever last kept the clients away.
-            DisplacementReason::HeldBack | DisplacementReason::SlowStart | DisplacementReason::Waiting => {
+            DisplacementReason::HeldBack
+            | DisplacementReason::SlowStart
+            | DisplacementReason::Waiting
+            | DisplacementReason::Unprobed => {
                 let previous =
                     [Origin::Failure, Origin::Drill, Origin::Planned].into_iter().filter_map(|origin| {
                         Some((self.find_previous_shift(origin, cluster, record)?.until_ms, origin))
                     });
-                previous.max().map_or(Origin::Failure, |(_, origin)| origin)
+                match previous.max() {
+                    Some((_, origin)) => origin,
+                    None if self.find_recent_failure(Origin::Failure, cluster, record).is_some() => {
+                        Origin::Failure
+                    }
+                    None => Origin::Startup,
+                }
             }
         }
     }

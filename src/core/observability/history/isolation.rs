@@ -1,11 +1,12 @@
 //! Discards what a nameserver recorded while it was isolated, if another one was not. Its failed probes then say nothing
 //! about the nodes, and clients were unlikely to reach it.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use serde::Serialize;
 
-use super::entry::HistoryEvent;
+use super::entry::{HistoryEvent, TrafficShiftKey};
 use super::period::{ReportPeriod, WallTime};
 use super::server_log::{HistoryGap, LoggedInterval, ServerLog, ServerTimeline};
 use crate::observability::alert::condition::AlertKind;
@@ -75,6 +76,14 @@ pub(super) fn discard_isolated_records(
         servers.push(ServerCoverage { gaps: timeline.gaps.clone(), isolations: find_isolations(log) });
     }
 
+    for (coverage, (_, timeline)) in servers.iter_mut().zip(timelines.iter()) {
+        let others = timelines.iter().filter(|(_, other)| !std::ptr::eq(other, timeline));
+        let is_unconfirmed =
+            |outage: &Isolation| others.clone().any(|(_, other)| !has_outage_during(other, *outage));
+        coverage.isolations.extend(find_total_outages(timeline).into_iter().filter(is_unconfirmed));
+        coverage.isolations.sort_by_key(|isolation| isolation.since_ms);
+    }
+
     let mut periods: Vec<IsolatedPeriod> = Vec::new();
     for ((server, timeline), coverage) in timelines.iter_mut().zip(&servers) {
         for &isolation in &coverage.isolations {
@@ -97,6 +106,44 @@ pub(super) fn discard_isolated_records(
     periods
 }
 
+/// Returns the times at which the clients of several clusters got no healthy node. If another server saw no failure at all, this
+/// one had lost its uplink, which a server without canaries cannot detect by itself.
+fn find_total_outages(timeline: &ServerTimeline<'_>) -> Vec<Isolation> {
+    let mut failed: Vec<_> = timeline.shifts.iter().filter(|((key, _), _)| key.is_failure()).collect();
+    failed.sort_by_key(|((key, since_ms), _)| (shift_family(key), *since_ms));
+
+    let mut outages: Vec<(Isolation, BTreeSet<&str>)> = Vec::new();
+    for (&(key, since_ms), shift) in failed {
+        let family = Some(shift_family(key));
+        match outages.last_mut() {
+            Some((last, clusters)) if last.family == family && since_ms <= last.until_ms => {
+                last.until_ms = last.until_ms.max(shift.until_ms);
+                clusters.insert(&key.from);
+            }
+            _ => {
+                outages.push((Isolation { since_ms, until_ms: shift.until_ms, family }, [&*key.from].into()))
+            }
+        }
+    }
+    outages.into_iter().filter(|(_, clusters)| clusters.len() > 1).map(|(outage, _)| outage).collect()
+}
+
+/// Also returns `true` if the server may have missed one, and ignores nodes that were down long before.
+fn has_outage_during(timeline: &ServerTimeline<'_>, isolation: Isolation) -> bool {
+    let outages = timeline.outages.iter().map(|((_, since_ms), outage)| (*since_ms, outage.until_ms));
+    let gaps = timeline.gaps.iter().map(|gap| (gap.since.0, gap.until.0));
+    let recent = isolation.with_margins();
+    let outages =
+        outages.filter(|(since_ms, _)| *since_ms >= isolation.since_ms.saturating_sub(ALONE_DELAY_MS));
+    outages
+        .chain(gaps)
+        .any(|(since_ms, until_ms)| since_ms <= *recent.end() && until_ms >= isolation.since_ms)
+}
+
+fn shift_family(key: &TrafficShiftKey) -> IpFamily {
+    if key.rtype == "AAAA" { IpFamily::V6 } else { IpFamily::V4 }
+}
+
 /// Returns whether any outage or traffic shift started during `isolation`, and was discarded.
 fn discard_records(
     timeline: &mut ServerTimeline<'_>,
@@ -111,7 +158,7 @@ fn discard_records(
 
     let mut until_ms = isolation.until_ms;
     timeline.shifts.retain(|&(key, since_ms), shift| {
-        let family = if key.rtype == "AAAA" { IpFamily::V6 } else { IpFamily::V4 };
+        let family = shift_family(key);
         let logged_until_ms = shift.until_ms;
         let is_kept = !isolation.affects(family) || trim_interval(shift, since_ms, isolation, is_replaced_at);
         if !is_kept || shift.until_ms < logged_until_ms {

@@ -33,7 +33,7 @@ use crate::observability::alert::text::outage::{
 };
 use crate::steering::balance::output::BalanceRole;
 use crate::steering::choose::PoolStatus;
-use crate::topology::cluster::{CheckId, ClusterId, Inventory, IpFamily};
+use crate::topology::cluster::{CheckId, ClusterId, Inventory, IpFamily, MinNodes};
 use crate::topology::machines::count_machines;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -317,7 +317,23 @@ fn detect_cluster_outages(
     outages
 }
 
-/// Returns `None` unless the pool is down or has fewer than `min_nodes` up, and that needs an alert.
+/// Returns whether a few nodes carry all clients of the pool, and neither `min_nodes` nor load reports say if they can.
+fn is_carried_by_few_nodes(snapshot: &Snapshot, pool: &PoolEvaluation<'_>) -> bool {
+    if pool.cluster.min_nodes != MinNodes::default()
+        || pool.cluster.writer.is_some()
+        || !pool.has_lost_most_weight()
+    {
+        return false;
+    }
+
+    let reranking = &snapshot.rank_adjustments;
+    let is_load_known =
+        reranking.cluster_balances.get(usize::from(pool.id.0)).is_some_and(|balance| balance.is_load_known);
+    let is_candidate = snapshot.plan.groups.iter().any(|group| group.candidates.contains(&pool.id));
+    is_candidate && (!is_load_known || reranking.missing_loads.contains_key(&pool.cluster.key))
+}
+
+/// Returns `None` unless the pool is down or short of nodes, and that needs an alert.
 fn detect_cluster_outage(
     snapshot: &Snapshot,
     pool: &PoolEvaluation<'_>,
@@ -325,6 +341,9 @@ fn detect_cluster_outage(
 ) -> Option<ClusterOutage> {
     let last_failure = || pool.unavailable_nodes().last().and_then(|(since, _)| *since);
     let (kind, state, since) = match pool.status {
+        PoolStatus::Up if is_carried_by_few_nodes(snapshot, pool) => {
+            (AlertKind::ClusterShort, count_missing_nodes(pool, 0), last_failure())
+        }
         PoolStatus::Up | PoolStatus::Unknown | PoolStatus::Withdrawn => return None,
         // The cluster's inventory has scaled it to zero.
         _ if pool.members().all(|member| member.node.origin.is_expected_to_stop()) => return None,
@@ -338,17 +357,14 @@ fn detect_cluster_outage(
         PoolStatus::BelowMinNodes if pool.is_scaling_up() => return None,
         PoolStatus::BelowMinNodes => {
             let nodes = pool.unavailable_nodes();
-            let total = pool.node_count();
             let required = usize::from(pool.cluster.min_nodes.count);
-            let unavailable = nodes.iter().map(|(_, node)| Arc::clone(&node.key)).collect();
-            let state = OutageState::TooFewNodes {
-                available: total.saturating_sub(nodes.len()),
-                required,
-                unavailable,
-            };
             // Losing this node left too few, or too little weight.
-            let decisive = nodes.get(total.saturating_sub(required)).or(nodes.last());
-            (AlertKind::ClusterShort, state, decisive.and_then(|(since, _)| *since))
+            let decisive = nodes.get(pool.node_count().saturating_sub(required)).or(nodes.last());
+            (
+                AlertKind::ClusterShort,
+                count_missing_nodes(pool, required),
+                decisive.and_then(|(since, _)| *since),
+            )
         }
     };
 
@@ -373,6 +389,16 @@ fn detect_cluster_outage(
         end: None,
     };
     Some(ClusterOutage { kind, facts, since })
+}
+
+fn count_missing_nodes(pool: &PoolEvaluation<'_>, required: usize) -> OutageState {
+    let unavailable: Vec<Arc<str>> =
+        pool.unavailable_nodes().iter().map(|(_, node)| Arc::clone(&node.key)).collect();
+    OutageState::TooFewNodes {
+        available: pool.node_count().saturating_sub(unavailable.len()),
+        required,
+        unavailable,
+    }
 }
 
 /// Returns the most common failure cause among the addresses that are down in `pools`, and whether there are others. A
@@ -449,8 +475,8 @@ fn predict_failover(
 
     if are_clients_served && pool.lacks_only_new_nodes() {
         (OutageEffect::NeverUp, Vec::new())
-    } else if group_indices.is_empty() {
-        // The cluster is only a fallback, so it has no traffic of its own.
+    } else if group_indices.is_empty() || pool.status == PoolStatus::Up {
+        // The cluster is only a fallback, which has no traffic of its own, or it keeps its clients.
         (OutageEffect::None, Vec::new())
     } else if pool.status != PoolStatus::Down {
         // The remaining nodes keep serving the clients that have no better cluster.

@@ -224,6 +224,21 @@ impl<'s> PoolEvaluation<'s> {
             && min_nodes.is_enough_weight(weight(&healthy), weight(&all))
     }
 
+    /// Returns whether failures have left less than half of the weight. Nodes that are out on purpose count for neither part.
+    pub(super) fn has_lost_most_weight(&self) -> bool {
+        let is_working = |member: &PoolMember<'_>| member.is_forced_up() || self.down_since(member).is_none();
+        let may_be_down = |member: &PoolMember<'_>| {
+            member.node.origin.is_expected_to_stop() || self.unbooted.contains(member.index.into())
+        };
+        let expected = || {
+            self.members()
+                .filter(|member| !member.is_withdrawn() && (is_working(member) || !may_be_down(member)))
+        };
+
+        let working_weight: u32 = node_weights(expected().filter(is_working)).values().sum();
+        2 * working_weight < node_weights(expected()).values().sum()
+    }
+
     /// Returns whether the cluster is below `min_nodes` only because discovered nodes are still booting.
     pub(super) fn is_scaling_up(&self) -> bool {
         !self.starting.is_empty()

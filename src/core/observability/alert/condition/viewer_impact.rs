@@ -297,6 +297,14 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             .unwrap_or_default()
     }
 
+    /// Returns whether the cluster is in rotation for all families and checks that it has nodes for.
+    fn is_in_rotation(&self, cluster_key: &str) -> bool {
+        let Some(id) = self.snapshot.plan.inventory.find_id(cluster_key) else { return false };
+        let mut pools = self.snapshot.pools[id].pools.iter();
+        pools.all(|live| live.pool.status != PoolStatus::BelowMinNodes)
+            && !self.bypassed_clusters().contains_key(&id)
+    }
+
     pub fn bypassed_clusters(&self) -> &BypassedClusters {
         self.bypassed_clusters.get_or_init(|| find_bypassed_clusters(self.snapshot))
     }
@@ -333,6 +341,9 @@ impl<'s> ViewerImpactAnalyzer<'s> {
             AlertKind::NodeDown => {
                 let cluster = label(AlertLabel::Cluster);
                 self.node_down_impact(cluster, label(AlertLabel::Node)).max(self.bypass_impact(cluster))
+            }
+            AlertKind::ClusterShort if self.is_in_rotation(label(AlertLabel::Cluster)) => {
+                ViewerImpact::OverloadedNodes
             }
             AlertKind::ClusterDown | AlertKind::ClusterShort => {
                 self.cluster_down_impact(label(AlertLabel::Cluster), &IpFamily::ALL)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::base::text::format_time_span;
+use crate::base::text::{format_count, format_time_span};
 use crate::observability::alert::condition::{AlertKey, AlertKind, AlertLabel};
 use crate::topology::cluster::IpFamily;
 
@@ -63,7 +63,12 @@ pub enum OutageState {
     NoHealthyNode,
     OnlyDrainedNodes,
     OnlyForcedDownNodes,
-    TooFewNodes { available: usize, required: usize, unavailable: Vec<Arc<str>> },
+    /// `required` is 0 if the cluster stays in rotation.
+    TooFewNodes {
+        available: usize,
+        required: usize,
+        unavailable: Vec<Arc<str>>,
+    },
 }
 
 /// Services that have the same clusters, all of which are down.
@@ -336,6 +341,12 @@ impl Outage<'_> {
             )),
             OutageState::OnlyDrainedNodes => down("only drained nodes are healthy"),
             OutageState::OnlyForcedDownNodes => down("only nodes that are forced down are healthy"),
+            OutageState::TooFewNodes { available, required: 0, unavailable } => format!(
+                "{drill}{subject} has too few healthy nodes for {families}: all of its clients go to {available} of {}\
+                 {causes}; unavailable nodes: {}",
+                format_count(available + unavailable.len(), "node"),
+                unavailable.join(", ")
+            ),
             OutageState::TooFewNodes { available, required, unavailable } => format!(
                 "{drill}{subject} has too few healthy nodes for {families}: {available} available, {}{causes}; \
                  unavailable nodes: {}",

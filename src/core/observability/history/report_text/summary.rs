@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    ReportSectionBuilder, describe_shift_cause, format_count, format_interval_length, format_name_list,
-    format_secs, format_share,
+    ReportSectionBuilder, describe_shift_cause, format_count, format_duration_ms, format_interval_length,
+    format_name_list, format_secs, format_share,
 };
 use crate::authority::impact::displaced::DisplacementReason;
 use crate::authority::impact::text::format_percent;
+use crate::health::overrides::MARKET_SEPARATOR;
 use crate::observability::history::document::ReportSection;
 use crate::observability::history::report::{IncidentReport, NodeFailure};
 use crate::observability::history::summary::IncidentSummary;
@@ -16,7 +17,7 @@ impl ReportSectionBuilder<'_> {
     pub(super) fn summary_lines(&self) -> Vec<(&'static str, String)> {
         vec![
             ("Failure", self.describe_main_incident()),
-            ("Time", self.describe_time()),
+            ("Time", self.describe_time() + &self.describe_repeated_failures()),
             ("Time to detect", self.describe_detection()),
             ("Time to fail over", self.describe_failover()),
             ("Traffic affected", self.describe_traffic() + self.describe_paths()),
@@ -152,6 +153,28 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
+    /// Returns a sentence with a leading space, unless nodes were down in only one period.
+    fn describe_repeated_failures(&self) -> String {
+        let mut periods: Vec<(u64, u64)> = Vec::new();
+        for failure in self.report.failures_of(&self.report.summary) {
+            match periods.last_mut() {
+                Some((_, until_ms)) if failure.since.0 <= *until_ms => {
+                    *until_ms = failure.until.0.max(*until_ms)
+                }
+                _ => periods.push((failure.since.0, failure.until.0)),
+            }
+        }
+
+        let total = format_duration_ms(
+            periods.iter().map(|(since_ms, until_ms)| until_ms.saturating_sub(*since_ms)).sum(),
+        );
+        match periods.len() {
+            0 | 1 => String::new(),
+            2 => format!(" Nodes were down twice, for {total} in all."),
+            count => format!(" Nodes were down {count} times, for {total} in all."),
+        }
+    }
+
     fn describe_detection(&self) -> String {
         match self.report.summary.detection_s {
             Some(seconds) => {
@@ -200,10 +223,17 @@ impl ReportSectionBuilder<'_> {
         }
     }
 
+    fn has_market_drain(&self) -> bool {
+        let mut changes = self.report.changes.iter().map(|change| &change.content);
+        changes.any(|change| change.done && change.details().target.contains(MARKET_SEPARATOR))
+    }
+
     fn describe_traffic(&self) -> String {
         let traffic = &self.report.summary.traffic;
         if traffic.timeline.is_empty() {
-            return if !self.report.other_incidents.is_empty() {
+            return if self.has_market_drain() && self.report.other_incidents.is_empty() {
+                "Drains for some clients are listed below, and are not measured. Nothing else rerouted clients.".into()
+            } else if !self.report.other_incidents.is_empty() {
                 "This incident rerouted no clients to another cluster.".into()
             } else if self.report.paths.is_empty() {
                 "No clients were rerouted to another cluster.".into()
