@@ -94,6 +94,19 @@ fn load_balancing_adds_headroom_and_an_unlimited_cdn_does_not() {
 }
 
 #[test]
+fn worst_failure_leaves_the_least_headroom_even_if_nobody_watches_there() {
+    let platform = create_platform(LOAD_KEY, "");
+    let json = forecast(&platform, "--audience DE=5G");
+    assert_eq!(json["with_failure"]["killed"][0], "sin");
+    assert_within(&json["with_failure"]["headroom"], 3.4..=3.6);
+
+    assert_eq!(
+        forecast(&platform, "--audience DE=5G --kill sin --kill fra")["with_failure"]["headroom"],
+        0.0
+    );
+}
+
+#[test]
 fn errors_name_their_cause() {
     let platform = create_platform("", "");
     let without_capacity = create_platform("", "cluster.iad = { place = 'iad', node.c = ['192.0.2.3'] }");

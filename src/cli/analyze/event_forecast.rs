@@ -50,47 +50,45 @@ struct FirstFullCluster {
 }
 
 impl EventForecast {
-    /// `stage` has the audience. The failure is `kill`, or if that is empty, the worst one in `domain`.
+    /// `stage` has the audience. The failure is `kill`, or if that is empty, the one in `domain` that leaves the least headroom.
+    /// With `checks_all`, the other failures in `domain` are simulated too, for limits.
     pub(crate) fn new(
         simulation: &SimulationBaseline,
         mut stage: ImpactBaseline<'_>,
         kill: &[NodeSelector],
         domain: FailureDomain,
+        checks_all: bool,
     ) -> EventForecast {
         let first_full = stage.find_first_full_cluster();
         let first_full =
             first_full.map(|(cluster, factor)| FirstFullCluster { cluster: cluster.to_string(), factor });
 
-        let simulator = simulation.failure_simulator(&stage);
+        let without_failure = EventScenario::new(simulation, &mut stage, &[]);
+        let indexes = stage.audience_clusters().iter().map(|id| usize::from(id.0));
+        let unlimited_cdns =
+            indexes.filter(|index| is_unlimited_cdn(&without_failure.impact.clusters[*index])).collect();
+
         let mut kill = kill.to_vec();
         let mut others = Vec::new();
         if kill.is_empty() {
-            let failures = simulator.simulate_each(domain.selectors(&simulation.snapshot.plan.inventory));
-            let candidates = simulator.most_severe(failures);
-            others.extend(
-                candidates.iter().map(|target| simulator.screen_failure(std::slice::from_ref(target))),
+            // At the limit, the failure that costs the most capacity causes the highest overload.
+            stage.scale_audience(without_failure.headroom.max(1.0));
+            let failures =
+                screen_failures(simulation, &stage, domain, &select_unlimited_cdns(&without_failure.impact));
+            kill.extend(
+                failures.into_iter().rev().max_by(|a, b| a.1.cmp_severity(&b.1)).map(|(target, _)| target),
             );
-            let worst = candidates.into_iter().zip(&others).rev().max_by(|a, b| a.1.cmp_severity(b.1));
-            kill.extend(worst.map(|(target, _)| target));
-        }
-        let usual = simulator.compute_impact(&[]);
-        let failed = (!kill.is_empty()).then(|| simulator.compute_impact(&kill));
-        drop(simulator);
 
-        let indexes = stage.audience_clusters().iter().map(|id| usize::from(id.0));
-        let unlimited_cdns = indexes.filter(|index| is_unlimited_cdn(&usual.clusters[*index])).collect();
-
-        let mut add_headroom = |impact: ImpactReport, kill: &[NodeSelector]| EventScenario {
-            headroom: find_headroom(simulation, &mut stage, kill, &impact),
-            impact,
-        };
-        EventForecast {
-            without_failure: add_headroom(usual, &[]),
-            with_failure: failed.map(|impact| add_headroom(impact, &kill)),
-            first_full,
-            others,
-            unlimited_cdns,
+            if checks_all {
+                stage.scale_audience(1.0);
+                others.extend(
+                    screen_failures(simulation, &stage, domain, &[]).into_iter().map(|(_, impact)| impact),
+                );
+            }
         }
+
+        let with_failure = (!kill.is_empty()).then(|| EventScenario::new(simulation, &mut stage, &kill));
+        EventForecast { without_failure, with_failure, first_full, others, unlimited_cdns }
     }
 
     fn scenarios(&self) -> impl Iterator<Item = &EventScenario> {
@@ -162,6 +160,18 @@ impl EventForecast {
 }
 
 impl EventScenario {
+    fn new(
+        simulation: &SimulationBaseline,
+        stage: &mut ImpactBaseline<'_>,
+        kill: &[NodeSelector],
+    ) -> EventScenario {
+        stage.scale_audience(1.0);
+        let impact = simulation.failure_simulator(stage).compute_impact(kill);
+        let headroom =
+            if impact.unanswered > 0.0 { 0.0 } else { find_headroom(simulation, stage, kill, &impact) };
+        EventScenario { impact, headroom }
+    }
+
     fn to_section(&self) -> ReportSection {
         let impact = &self.impact;
         let outcome = if is_fitting(impact) { "fits" } else { "DOES NOT FIT" };
@@ -179,6 +189,7 @@ impl EventScenario {
         if let Some(audience) = impact.audience {
             let rtt = audience
                 .added_ms
+                .filter(|_| audience.moved >= LISTED_SHARE_MIN)
                 .map(|ms| format!("; added RTT: p50 {:.0} ms, p95 {:.0} ms", ms.median, ms.p95));
             remarks.push(format!(
                 "{:.1}% of the viewers leave their nearest cluster{}",
@@ -223,6 +234,29 @@ fn is_unlimited_cdn(cluster: &ClusterLoadImpact) -> bool {
     cluster.is_cdn && cluster.capacity_after.is_none()
 }
 
+fn select_unlimited_cdns(impact: &ImpactReport) -> Vec<NodeSelector> {
+    let cdns = impact.clusters.iter().filter(|cluster| is_unlimited_cdn(cluster));
+    cdns.filter_map(|cdn| NodeSelector::parse(&cdn.cluster).ok()).collect()
+}
+
+/// Returns the most severe single failures in `domain`, each with its impact while `ignored` is down too.
+fn screen_failures(
+    simulation: &SimulationBaseline,
+    stage: &ImpactBaseline<'_>,
+    domain: FailureDomain,
+    ignored: &[NodeSelector],
+) -> Vec<(NodeSelector, ImpactReport)> {
+    let simulator = simulation.failure_simulator(stage);
+    let mut failures = simulator.simulate_each(domain.selectors(&simulation.snapshot.plan.inventory));
+    failures.retain(|failure| !ignored.contains(&failure.target));
+
+    let screen = |target: NodeSelector| {
+        let impact = simulator.screen_failure(&[std::slice::from_ref(&target), ignored].concat());
+        (target, impact)
+    };
+    simulator.most_severe(failures).into_iter().map(screen).collect()
+}
+
 /// Searches for the largest factor of the audience at which no cluster is overloaded, while `kill` and all unlimited CDNs are
 /// down. `impact` is that of `kill` alone.
 fn find_headroom(
@@ -231,10 +265,7 @@ fn find_headroom(
     kill: &[NodeSelector],
     impact: &ImpactReport,
 ) -> f64 {
-    let cdns = impact.clusters.iter().filter(|cluster| is_unlimited_cdn(cluster));
-    let kill: Vec<NodeSelector> =
-        cdns.filter_map(|cdn| NodeSelector::parse(&cdn.cluster).ok()).chain(kill.iter().cloned()).collect();
-
+    let kill = [&select_unlimited_cdns(impact), kill].concat();
     let capacities: Vec<Option<f64>> = impact.clusters.iter().map(|cluster| cluster.capacity_after).collect();
     let mut fitting = 0.0;
     let mut too_large = stage.limit_audience_factor(&capacities);
