@@ -70,8 +70,8 @@ fn without_load_reports_the_nearest_cluster_limits_the_audience() {
     }
 
     let json = forecast(&platform, "--audience SG=18G,DE=4.5G --kill sin");
-    assert_within(&json["without_failure"]["headroom"], 1.9..=2.0);
-    assert_within(&json["with_failure"]["headroom"], 0.76..=0.8);
+    assert_within(&json["without_failure"]["headroom"], 1.999..=2.001);
+    assert_within(&json["with_failure"]["headroom"], 0.799..=0.801);
 
     let with_base = forecast(&platform, "--audience SG=18G --peak 25%");
     assert_within(&with_base["without_failure"]["fullest"], 0.749..=0.751);
@@ -85,8 +85,8 @@ fn load_balancing_adds_headroom_and_an_unlimited_cdn_does_not() {
         let json = forecast(&platform, "--audience SG=45G --kill sin");
         assert_within(&json["without_failure"]["fullest"], 0.7..=1.0);
         assert_within(&json["without_failure"]["audience"]["moved"], 0.2..=0.45);
-        assert_within(&json["without_failure"]["headroom"], 1.05..=1.2);
-        assert_within(&json["with_failure"]["headroom"], 0.38..=0.4);
+        assert_within(&json["without_failure"]["headroom"], 1.049..=1.051);
+        assert_within(&json["with_failure"]["headroom"], 0.399..=0.401);
 
         let gate = run_drill(&platform, "--audience SG=45G --kill sin --fail-if-over-capacity");
         assert_eq!(gate.status.success(), is_fitting, "{}", combined_output(&gate));
@@ -94,11 +94,28 @@ fn load_balancing_adds_headroom_and_an_unlimited_cdn_does_not() {
 }
 
 #[test]
+fn load_balancer_fits_the_headroom_but_not_a_fifth_more() {
+    let platform = create_platform(
+        LOAD_KEY,
+        "cluster.iad = { place = 'iad', capacity = '30 Gbit/s', node.c = ['192.0.2.3'] }",
+    );
+    let scenario = |factor: f64| {
+        let flags =
+            format!("--audience SG={factor}G,ID={factor}G,TH={factor}G,VN={factor}G,DE={factor}G --kill fra");
+        forecast(&platform, &flags)["with_failure"].take()
+    };
+
+    let headroom = scenario(1.0)["headroom"].as_f64().unwrap();
+    assert_within(&scenario(headroom)["fullest"], 0.85..=1.0);
+    assert_within(&scenario(1.2 * headroom)["fullest"], 1.01..=2.0);
+}
+
+#[test]
 fn worst_failure_leaves_the_least_headroom_even_if_nobody_watches_there() {
     let platform = create_platform(LOAD_KEY, "");
     let json = forecast(&platform, "--audience DE=5G");
     assert_eq!(json["with_failure"]["killed"][0], "sin");
-    assert_within(&json["with_failure"]["headroom"], 3.4..=3.6);
+    assert_within(&json["with_failure"]["headroom"], 3.599..=3.601);
 
     assert_eq!(
         forecast(&platform, "--audience DE=5G --kill sin --kill fra")["with_failure"]["headroom"],

@@ -351,7 +351,7 @@ impl ConfigVersion {
         mut stage: ImpactBaseline<'v>,
     ) -> Result<EventForecast, String> {
         event.add_to(&mut stage, &self.simulation.snapshot.plan, &self.locations)?;
-        Ok(EventForecast::new(&self.simulation, stage, &[], FailureDomain::Cluster, true))
+        Ok(EventForecast::new(&self.simulation, &stage, &[], FailureDomain::Cluster, true))
     }
 
     fn add_stored_nodes(&mut self, stored: &StoredNodes) {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::impact_args::FailureDomain;
-use super::simulation::SimulationBaseline;
+use super::simulation::{FailureSimulator, SimulationBaseline};
 use crate::cli::support::output::ImpactFormat;
 use crate::cli::support::table::format_table;
 use steerdns_core::authority::impact::baseline::ImpactBaseline;
@@ -11,11 +11,7 @@ use steerdns_core::authority::impact::report::{ClusterLoadImpact, ImpactReport};
 use steerdns_core::health::overrides::NodeSelector;
 use steerdns_core::observability::history::document::{ReportRow, ReportSection};
 
-/// The search for the headroom ends once it is known within this factor.
-const HEADROOM_PRECISION: f64 = 1.04;
-/// Keeps rounding errors from pushing an exact estimate over the limit.
-const ESTIMATE_MARGIN: f64 = 1.0 - 1e-6;
-const HEADROOM_ATTEMPTS_MAX: usize = 10;
+const ROUNDING_MARGIN: f64 = 1e-6;
 /// A smaller share of the demand is not worth a row.
 const LISTED_SHARE_MIN: f64 = 0.0005;
 
@@ -54,7 +50,7 @@ impl EventForecast {
     /// With `checks_all`, the other failures in `domain` are simulated too, for limits.
     pub(crate) fn new(
         simulation: &SimulationBaseline,
-        mut stage: ImpactBaseline<'_>,
+        stage: &ImpactBaseline<'_>,
         kill: &[NodeSelector],
         domain: FailureDomain,
         checks_all: bool,
@@ -63,7 +59,8 @@ impl EventForecast {
         let first_full =
             first_full.map(|(cluster, factor)| FirstFullCluster { cluster: cluster.to_string(), factor });
 
-        let without_failure = EventScenario::new(simulation, &mut stage, &[]);
+        let simulator = simulation.failure_simulator(stage);
+        let without_failure = EventScenario::new(&simulator, &[]);
         let indexes = stage.audience_clusters().iter().map(|id| usize::from(id.0));
         let unlimited_cdns =
             indexes.filter(|index| is_unlimited_cdn(&without_failure.impact.clusters[*index])).collect();
@@ -71,23 +68,22 @@ impl EventForecast {
         let mut kill = kill.to_vec();
         let mut others = Vec::new();
         if kill.is_empty() {
-            // At the limit, the failure that costs the most capacity causes the highest overload.
-            stage.scale_audience(without_failure.headroom.max(1.0));
-            let failures =
-                screen_failures(simulation, &stage, domain, &select_unlimited_cdns(&without_failure.impact));
-            kill.extend(
-                failures.into_iter().rev().max_by(|a, b| a.1.cmp_severity(&b.1)).map(|(target, _)| target),
-            );
+            let failures = simulator.simulate_each(domain.selectors(&simulation.snapshot.plan.inventory));
+            let headrooms = simulator
+                .find_headrooms(failures.iter().map(|failure| std::slice::from_ref(&failure.target)));
+            let ranked = failures.iter().zip(headrooms);
+            let worst = ranked.min_by(|a, b| a.1.total_cmp(&b.1).then(b.0.sums.cmp_severity(&a.0.sums)));
+            kill.extend(worst.map(|(failure, _)| failure.target.clone()));
 
             if checks_all {
-                stage.scale_audience(1.0);
+                let severe = simulator.most_severe(failures);
                 others.extend(
-                    screen_failures(simulation, &stage, domain, &[]).into_iter().map(|(_, impact)| impact),
+                    severe.iter().map(|target| simulator.screen_failure(std::slice::from_ref(target))),
                 );
             }
         }
 
-        let with_failure = (!kill.is_empty()).then(|| EventScenario::new(simulation, &mut stage, &kill));
+        let with_failure = (!kill.is_empty()).then(|| EventScenario::new(&simulator, &kill));
         EventForecast { without_failure, with_failure, first_full, others, unlimited_cdns }
     }
 
@@ -160,15 +156,10 @@ impl EventForecast {
 }
 
 impl EventScenario {
-    fn new(
-        simulation: &SimulationBaseline,
-        stage: &mut ImpactBaseline<'_>,
-        kill: &[NodeSelector],
-    ) -> EventScenario {
-        stage.scale_audience(1.0);
-        let impact = simulation.failure_simulator(stage).compute_impact(kill);
+    fn new(simulator: &FailureSimulator<'_>, kill: &[NodeSelector]) -> EventScenario {
+        let impact = simulator.compute_impact(kill);
         let headroom =
-            if impact.unanswered > 0.0 { 0.0 } else { find_headroom(simulation, stage, kill, &impact) };
+            if impact.unanswered > 0.0 { 0.0 } else { simulator.find_headrooms(std::iter::once(kill))[0] };
         EventScenario { impact, headroom }
     }
 
@@ -227,66 +218,9 @@ fn format_traffic(cluster: &ClusterLoadImpact) -> String {
 /// Rounds down, so that 0.99 does not look as if it fitted.
 fn format_factor(factor: f64) -> f64 {
     let scale = if factor < 1.2 { 100.0 } else { 10.0 };
-    (factor / ESTIMATE_MARGIN.powi(2) * scale).floor() / scale
+    ((factor + ROUNDING_MARGIN) * scale).floor() / scale
 }
 
 fn is_unlimited_cdn(cluster: &ClusterLoadImpact) -> bool {
     cluster.is_cdn && cluster.capacity_after.is_none()
-}
-
-fn select_unlimited_cdns(impact: &ImpactReport) -> Vec<NodeSelector> {
-    let cdns = impact.clusters.iter().filter(|cluster| is_unlimited_cdn(cluster));
-    cdns.filter_map(|cdn| NodeSelector::parse(&cdn.cluster).ok()).collect()
-}
-
-/// Returns the most severe single failures in `domain`, each with its impact while `ignored` is down too.
-fn screen_failures(
-    simulation: &SimulationBaseline,
-    stage: &ImpactBaseline<'_>,
-    domain: FailureDomain,
-    ignored: &[NodeSelector],
-) -> Vec<(NodeSelector, ImpactReport)> {
-    let simulator = simulation.failure_simulator(stage);
-    let mut failures = simulator.simulate_each(domain.selectors(&simulation.snapshot.plan.inventory));
-    failures.retain(|failure| !ignored.contains(&failure.target));
-
-    let screen = |target: NodeSelector| {
-        let impact = simulator.screen_failure(&[std::slice::from_ref(&target), ignored].concat());
-        (target, impact)
-    };
-    simulator.most_severe(failures).into_iter().map(screen).collect()
-}
-
-/// Searches for the largest factor of the audience at which no cluster is overloaded, while `kill` and all unlimited CDNs are
-/// down. `impact` is that of `kill` alone.
-fn find_headroom(
-    simulation: &SimulationBaseline,
-    stage: &mut ImpactBaseline<'_>,
-    kill: &[NodeSelector],
-    impact: &ImpactReport,
-) -> f64 {
-    let kill = [&select_unlimited_cdns(impact), kill].concat();
-    let capacities: Vec<Option<f64>> = impact.clusters.iter().map(|cluster| cluster.capacity_after).collect();
-    let mut fitting = 0.0;
-    let mut too_large = stage.limit_audience_factor(&capacities);
-    let mut factor = too_large / HEADROOM_PRECISION;
-
-    for _ in 0..HEADROOM_ATTEMPTS_MAX {
-        if too_large <= fitting * HEADROOM_PRECISION * 1.001 {
-            break;
-        }
-
-        stage.scale_audience(factor);
-        let score = simulation.failure_simulator(stage).screen_failure(&kill).score();
-        if score.overload > 0.0 {
-            too_large = factor;
-        } else {
-            fitting = factor;
-        }
-
-        // The fullest cluster would just fit at this estimate, if no viewer moved.
-        let estimate = if score.overload > 0.0 { ESTIMATE_MARGIN * factor / score.overload } else { 0.0 };
-        factor = estimate.max((fitting * too_large).sqrt());
-    }
-    fitting
 }

@@ -12,7 +12,7 @@ use steerdns_core::authority::impact::report::{ImpactReport, ImpactScore};
 use steerdns_core::authority::plan::Plan;
 use steerdns_core::authority::publisher::Publisher;
 use steerdns_core::authority::publisher::simulate_balance::{
-    SimulatedBalancer, describe_load_reporting, predict_from_state,
+    SimulatedBalancer, describe_load_reporting, load_reporting_clusters, predict_from_state,
 };
 use steerdns_core::authority::snapshot::Snapshot;
 use steerdns_core::health::overrides::NodeSelector;
@@ -162,6 +162,14 @@ impl FailureSimulator<'_> {
     /// Like [`Self::compute_impact`], but faster. The loads are final only if an overload remains.
     pub(crate) fn screen_failure(&self, kill: &[NodeSelector]) -> ImpactReport {
         self.compute_impact_with(kill, SimulatedBalancer::relieve_snapshot)
+    }
+
+    /// Returns the [headroom](ImpactBaseline::find_headroom) after each of `failures`.
+    pub(crate) fn find_headrooms<'k>(&self, failures: impl Iterator<Item = &'k [NodeSelector]>) -> Vec<f64> {
+        let reporting = load_reporting_clusters(&self.baseline.snapshot.plan);
+        failures
+            .map(|kill| self.stage.find_headroom(&self.snapshot_after_failure(kill), &reporting))
+            .collect()
     }
 
     fn compute_impact_with(

@@ -205,7 +205,7 @@ impl DrillArgs {
             let domain = self.worst.unwrap_or(FailureDomain::Cluster);
             let has_limit =
                 self.fail_if_over_capacity || self.fail_if_unanswered || self.fail_if_moved.is_some();
-            let forecast = EventForecast::new(&simulation, stage, &kill, domain, has_limit);
+            let forecast = EventForecast::new(&simulation, &stage, &kill, domain, has_limit);
             return self.report_event(&forecast, notes.as_ref(), &plan.inventory);
         }
 

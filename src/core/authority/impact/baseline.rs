@@ -2,13 +2,13 @@
 
 mod audience;
 mod demand;
+mod headroom;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use self::audience::AudienceGroup;
 pub use self::audience::{AudienceImpact, EventAudience};
 use self::demand::DemandBasis;
 pub use self::demand::DemandModel;
@@ -62,7 +62,8 @@ pub struct ImpactBaseline<'s> {
     /// A description of the source of the demand figures.
     demand_source: String,
     basis: DemandBasis,
-    audience: Option<AudienceGroup>,
+    /// Whether the last group is an [`EventAudience`].
+    has_audience: bool,
 }
 
 /// Services that have the same answers.
@@ -212,7 +213,7 @@ impl<'s> ImpactBaseline<'s> {
             load_per_demand: None,
             demand_source: String::new(),
             basis: DemandBasis::Addresses,
-            audience: None,
+            has_audience: false,
         }
     }
 
@@ -417,8 +418,7 @@ impl<'s> ImpactBaseline<'s> {
 
     /// Returns `None` for an audience, so that any overload counts, whatever its cause.
     fn utilization_before(&self, index: usize) -> Option<f64> {
-        self.utilization(self.cluster_demand[index], self.capacities[index])
-            .filter(|_| self.audience.is_none())
+        self.utilization(self.cluster_demand[index], self.capacities[index]).filter(|_| !self.has_audience)
     }
 
     fn utilization(&self, demand: f64, capacity: Option<f64>) -> Option<f64> {

@@ -8,6 +8,7 @@
 //! clients           which clients get an address now, and which would lose their answer
 //! baseline          a snapshot with its clients assigned to clusters; compares it with the snapshot after a failure
 //!   audience        the viewers of an event, as further clients
+//!   headroom        how much larger that audience can be
 //! assignment        which cluster serves each list and slot, and each node's share of clients
 //! flow              clients that move from one cluster to another
 //! percentiles       median, 95th percentile and maximum of the latency that a move adds

@@ -78,7 +78,7 @@ pub fn describe_load_reporting(plan: &Plan) -> Option<String> {
 
 /// Returns, by cluster ID, whether the cluster's nodes are expected to report their load: its health checks
 /// read the load, or an API token for pushing load reports is configured.
-fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
+pub fn load_reporting_clusters(plan: &Plan) -> Vec<bool> {
     let reports = |id: ClusterId| {
         let reads_load = |target: &ProbeTarget| {
             plan.is_load_source(target) || target.spec.check.kind.properties().load != LoadSupport::None

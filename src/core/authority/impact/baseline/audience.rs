@@ -1,6 +1,5 @@
 //! Adds the viewers of an event to a baseline, and measures what they get.
 
-use std::cell::OnceCell;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -39,13 +38,6 @@ pub struct AudienceImpact {
     pub unanswered: f64,
     /// The RTT that the moved viewers add. `null` if none moves to a cluster with a known RTT.
     pub added_ms: Option<WeightedPercentiles>,
-}
-
-/// Marks the last group of a baseline as an audience.
-#[derive(Clone, Copy)]
-pub(super) struct AudienceGroup {
-    /// The group's demand if the audience has the size that was given.
-    demand: f64,
 }
 
 impl EventAudience {
@@ -147,39 +139,26 @@ impl<'s> ImpactBaseline<'s> {
         let group = BaselineGroup::new(plan, route, Arc::new(weights), assignments, Arc::new(rtts));
         self.critical_count += group.critical_count;
         self.service_count += 1;
-        self.groups.push(group);
+        let demand = total.to_load() / *self.load_per_demand.get_or_insert(1.0);
+        self.groups.push(BaselineGroup { demand, ..group });
 
-        let load_per_demand = *self.load_per_demand.get_or_insert(1.0);
-        self.audience = Some(AudienceGroup { demand: total.to_load() / load_per_demand });
+        self.has_audience = true;
         self.basis = DemandBasis::Addresses;
-        self.scale_audience(1.0);
+        self.update_cluster_demand();
         Ok(())
     }
 
-    /// Makes the audience `factor` times as large as it was given.
-    pub fn scale_audience(&mut self, factor: f64) {
-        if let (Some(audience), Some(group)) = (self.audience, self.groups.last_mut()) {
-            group.demand = audience.demand * factor;
-            group.slot_demand = OnceCell::new();
-            self.update_cluster_demand();
-        }
+    fn audience_group(&self) -> Option<&BaselineGroup<'s>> {
+        self.groups.last().filter(|_| self.has_audience)
     }
 
     pub fn audience_clusters(&self) -> &[ClusterId] {
-        self.audience.and(self.groups.last()).map_or(&[], |group| &group.map(&self.before.plan).candidates)
-    }
-
-    /// Returns the factor of the audience at which it would fill all of its clusters, which have these `capacities`.
-    pub fn limit_audience_factor(&self, capacities: &[Option<f64>]) -> f64 {
-        let Some((audience, load_per_demand)) = self.audience.zip(self.load_per_demand) else { return 0.0 };
-        let capacity: f64 =
-            self.audience_clusters().iter().filter_map(|id| capacities[usize::from(id.0)]).sum();
-        capacity / (audience.demand * load_per_demand)
+        self.audience_group().map_or(&[], |group| &group.map(&self.before.plan).candidates)
     }
 
     /// Returns the cluster that a growing audience fills first, and the factor of the audience at which it does.
     pub fn find_first_full_cluster(&self) -> Option<(&Arc<str>, f64)> {
-        let (audience, group) = self.audience.zip(self.groups.last())?;
+        let group = self.audience_group()?;
         let inventory = &self.before.plan.inventory;
 
         let factors = inventory.ids().filter(|id| !self.exempt_clusters.contains(id)).filter_map(|id| {
@@ -187,14 +166,14 @@ impl<'s> ImpactBaseline<'s> {
             let share = Some(group.cluster_shares[index]).filter(|share| *share > 0.0)?;
             let base = self.cluster_demand[index] - share * group.demand;
             let room = self.capacities[index]? / self.load_per_demand? - base;
-            Some((&inventory.cluster(id).key, room.max(0.0) / (share * audience.demand)))
+            Some((&inventory.cluster(id).key, room.max(0.0) / (share * group.demand)))
         });
         factors.min_by(|a, b| a.1.total_cmp(&b.1))
     }
 
     /// Returns `None` without an audience.
     pub(super) fn measure_audience(&self, settled: &Snapshot) -> Option<AudienceImpact> {
-        let (_, group) = self.audience.zip(self.groups.last())?;
+        let group = self.audience_group()?;
         let healthy = Snapshot::all_up(Arc::clone(&settled.plan));
         let assigner = SlotAssigner::new(settled, group.route);
 
