@@ -54,8 +54,9 @@ impl ClientFlow {
 }
 
 /// Returns the latency in ms that the clients of `list` add by moving from cluster `from` to `to`. Returns `None` if either
-/// is not a healthy cluster, or its RTT is unknown, as for most CDNs.
+/// is not a healthy cluster, or the RTT to `to` is unknown, as for most CDNs. Such a `from` counts as near as the nearest cluster.
 pub(super) fn added_cost_ms(list: &RankedList, from: ClientAssignment, to: ClientAssignment) -> Option<f64> {
     let (ClientAssignment::Healthy(from), ClientAssignment::Healthy(to)) = (from, to) else { return None };
-    Some(list.rtt_ms(to)? - list.rtt_ms(from)?)
+    let nearest_ms = || list.clusters.iter().filter_map(|id| list.rtt_ms(*id)).min_by(f64::total_cmp);
+    Some(list.rtt_ms(to)? - list.rtt_ms(from).or_else(nearest_ms)?)
 }
