@@ -202,7 +202,7 @@ fn common_time_formats_are_accepted() {
             stderr_text(&output)
         );
     }
-    assert!(run_report(&fixture, &["--since", "3h", "--until", "2h"]).contains("no history for this period"));
+    assert!(run_report(&fixture, &["--since", "3h", "--until", "2h"]).contains("no earlier history"));
 }
 
 #[test]
