@@ -76,7 +76,7 @@ impl LoadForecast {
         ((forecast - config.watermarks.full()) / SEVERE_EXCESS).clamp(0.0, 1.0)
     }
 
-    /// The clients of a closed cluster arrive in one step, which is no growth.
+    /// The clients of a closed cluster arrive all at once, which must not count as growth.
     pub(super) fn record_failover(&mut self, now_ms: u64) {
         self.failover_ms = Some(now_ms);
     }
